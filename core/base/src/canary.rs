@@ -489,6 +489,10 @@ pub enum Canary {
     UndoOverwrites,
     /// A load stores keys that do not fit, so that other keys are evicted.
     LoadIgnoresLimit,
+    /// The client that runs a load is not told of evictions.
+    LoadMissesEvictions,
+    /// The leader evicts the excess of a restored backup at once.
+    BackupExcessEvicted,
     /// A large value is loaded without its last part.
     LoadDropsLastPart,
 

@@ -27,6 +27,7 @@ mod string;
 mod table;
 mod zset;
 
+pub use generic::expires_at_once;
 pub use hash::ttl::FIELD_DEADLINE_MAX;
 pub use server::in_script::REDIS_VERSION;
 pub(crate) use table::CALLABLE;

@@ -9,6 +9,7 @@ use super::control::{Control, KeyList};
 use super::reports::{gather_deliveries, report_changes};
 use super::request_memory::LEADING_ARGUMENTS;
 use super::{Sink, StateMachine};
+use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::EXCESS_MAX;
 use crate::base::error::ReplyError;
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
@@ -24,6 +25,8 @@ use crate::state::eviction::{
     Chooser, EvictionOrder, Victim, VictimSearch, confirm_victim, evict_key,
 };
 use crate::state::local::lru::lru_word;
+use crate::state::pubsub::Subscriber;
+use crate::state::tables::load::{LoadPhase, release_excess};
 
 /// The number of victims that one search chooses while a request is applied.
 const FALLBACK_VICTIMS_MAX: usize = 64;
@@ -91,7 +94,7 @@ pub(super) fn argument_bytes(body: &RequestBody<'_>) -> u64 {
 
 /// Returns whether a request adds data only through scripts, so that it may free memory.
 pub(super) fn may_free_memory(body: &RequestBody<'_>) -> bool {
-    !calls_of(body).any(|call| has_flag(&call, Flags::DENY_OOM | Flags::NO_EVICT))
+    !calls_of(body).any(|call| has_flag(&call, Flags::DENY_OOM))
 }
 
 /// Memory for the full argument list has not been charged, and the first few arguments are enough
@@ -101,9 +104,17 @@ fn has_flag(call: &Call<'_>, flag: Flags) -> bool {
     resolve(&argv).is_ok_and(|spec| spec.flags.intersects(flag))
 }
 
+/// Returns the client that must learn of each eviction, because it is running a load.
+fn loader(state: &State) -> Option<Subscriber> {
+    let LoadPhase::Running(loader) = state.load_phase()? else { return None };
+    Some(loader).filter(|_| !is_injected(Canary::LoadMissesEvictions))
+}
+
 /// Applies [`Control::Evict`]. If the work of one command does not suffice for all keys, the leader
 /// has to propose the rest again.
-pub(super) fn evict(state: &mut State, victims: &KeyList, sink: &dyn Sink) -> Reply<'static> {
+pub(super) fn evict(state: &mut State, victims: &KeyList, sink: &mut dyn Sink) -> Reply<'static> {
+    release_excess(state);
+    let loader = loader(state);
     let (db, mut upcoming) = (victims.db as usize, victims.keys());
     let (mut evicted, start) = (0, state.work().mark());
     for (index, (key, revision)) in victims.keys().enumerate() {
@@ -120,6 +131,9 @@ pub(super) fn evict(state: &mut State, victims: &KeyList, sink: &dyn Sink) -> Re
         {
             state.local.lru.record_eviction(lru_word(state, location));
             evict_key(state, location, key);
+            if let Some(loader) = loader {
+                sink.evicted_during_load(loader, db, key);
+            }
             evicted += 1;
         }
     }
@@ -193,6 +207,9 @@ fn evict_bytes(
             let Some(location) = victim.confirm(state) else { continue };
             let before = state.charged_bytes();
             evict_key(state, location, &victim.key);
+            if let Some(loader) = loader(state) {
+                sink.evicted_during_load(loader, location.db, &victim.key);
+            }
             state.local.counters.evicted_keys_fallback += 1;
             // Measured before the commit, which may append the event to a feed.
             freed += before - state.charged_bytes();

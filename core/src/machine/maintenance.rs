@@ -8,13 +8,10 @@ use super::departures::{Gone, remove_clients};
 use super::jobs::return_and_report;
 use super::{Sink, StateMachine};
 use crate::base::stamp::Stamp;
-use crate::commands::{CALLABLE, resolve};
 use crate::snapshot::{self, SnapshotDecoder, SnapshotError};
-use crate::state::pubsub::Subscriber;
 use crate::state::scrub::Corruption;
 use crate::state::tables::TableId;
 use crate::state::tables::jobs::sort_for_return;
-use crate::txn::{Sandbox, Txn};
 
 impl StateMachine {
     /// Encodes the whole state in a single call, passing each chunk to `emit`.
@@ -73,28 +70,6 @@ impl StateMachine {
     /// [`Self::reclaim`].
     pub fn defer_free(&mut self, previous: Self) {
         self.state.free_later(previous.state);
-    }
-
-    /// Runs a command on a past state that a tool has rebuilt, without a memory limit. Feeds,
-    /// subscribers and blocked clients do not notice it. A command that fails changes nothing.
-    /// No entry may be applied afterwards.
-    pub fn edit_offline(&mut self, db: usize, argv: &[&[u8]], sandbox: &mut dyn Sandbox) {
-        let (state, Ok(spec)) = (&mut self.state, resolve(argv)) else { return };
-        let (now, mut has_run) = (state.stamp.now(), false);
-        state.budget().start(0, u64::MAX);
-        let completed = sandbox.contain(&mut |engine, monitor| {
-            let caller = (0, Subscriber { node: 0, client: 0 }, None);
-            let mut txn = Txn::new(state, &CALLABLE, db, now, caller, engine, (monitor, argv));
-            has_run = txn.run_blocking(spec, argv, false).is_ok();
-        });
-        if !completed {
-            state.assert_can_roll_back();
-        }
-        if !has_run {
-            state.roll_back(0);
-        }
-        drop(core::mem::take(&mut state.request));
-        state.commit();
     }
 
     /// Returns all pending jobs to their queues.

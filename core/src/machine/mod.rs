@@ -53,7 +53,7 @@ pub use admission::only_deletes;
 pub use key_usage::ScannedKey;
 pub use reads::{ReadContext, SearchOutcome};
 pub use reports::ExecutedCommand;
-pub use request_memory::{RequestMemory, may_fit, request_bytes_min};
+pub use request_memory::{RequestMemory, may_fit};
 
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -165,6 +165,8 @@ pub trait Sink {
     fn may_run_local_script(&self, _client: u64) -> bool {
         true
     }
+    /// Reports a key that is evicted while `loader`, a client of any gateway, is running a load.
+    fn evicted_during_load(&mut self, _loader: Subscriber, _db: usize, _key: &[u8]) {}
     /// Called when a client of any gateway runs `ACL LOAD`, or may have run it on another shard.
     fn acl_file_loaded(&mut self) {}
     /// Called when the local gateway's proposal `sequence` has been applied. If the proposal

@@ -138,9 +138,8 @@ impl Executor<'_> {
                 u64::from(self.state.is_full_of_protected_keys());
             return RequestStatus::replied(Reply::Error(error));
         }
-        // The import at the first start evicts only with LOAD EVICT, because it must not replay
-        // later commands on an evicted key.
-        let evicts_for = is_client.then_some(&request.body);
+        // The import at the first start sends its commands as the internal client.
+        let evicts_for = Some(&request.body);
         let outcome = match request.body {
             RequestBody::Command(call) => self.atomically(evicts_for, |executor| {
                 reserve_argv(executor.state, core::iter::once(call), argv)?;
@@ -159,6 +158,7 @@ impl Executor<'_> {
                 Ok(CallStatus::Replied(self.unblock(context, client, mode)))
             }
             RequestBody::Control(_) => {
+                let evicts_for = evicts_for.filter(|_| is_client);
                 let outcome = self.run_control(&request.body, context.source.node, evicts_for);
                 return RequestStatus::Outcome(outcome.unwrap_or_else(Outcome::from));
             }

@@ -77,8 +77,7 @@ impl RequestMemory {
             };
             let (sizes, only_deletes) =
                 (ArgumentSizes::of(&call), spec.flags.contains(Flags::ONLY_DELETES));
-            if spec.flags.contains(Flags::NO_EVICT)
-                || only_deletes && matches!(body, RequestBody::Command(_))
+            if only_deletes && matches!(body, RequestBody::Command(_))
                 || spec.flags.contains(Flags::DENY_OOM) && !state.can_hold(sizes.longest as u64)
             {
                 return None;
@@ -128,14 +127,4 @@ pub fn may_fit(
     let sizes = ArgumentSizes { count: 0, bytes: request_bytes, longest: argument_bytes };
     let (stored, temporary) = (sizes.stored_bytes(spec), sizes.temporary_bytes(spec));
     Some(RequestMemory::new(state, request_bytes as u64, stored, temporary).is_some())
-}
-
-/// Returns about how much memory a write needs while it arrives and runs. The arguments are those of
-/// [`may_fit`], and the result is `None` in the same cases.
-pub fn request_bytes_min(name: &[u8], request_bytes: usize, argument_bytes: usize) -> Option<u64> {
-    let spec = lookup(name).filter(|spec| spec.handler.is_write())?;
-    let sizes = ArgumentSizes { count: 0, bytes: request_bytes, longest: argument_bytes };
-    Some(
-        PART_COPIES * request_bytes as u64 + sizes.stored_bytes(spec) + sizes.temporary_bytes(spec),
-    )
 }

@@ -113,10 +113,9 @@ impl ValuePart {
 /// A decoded string. It is owned if it was stored as an integer or compressed.
 type Element<'a> = Cow<'a, [u8]>;
 
-/// Returns whether values of this RDB type are lists, sorted sets or streams, on which clients can
-/// block. Types after Redis 7.4 must have been converted.
-pub fn is_queue_type(kind: u8) -> bool {
-    read::type_of(kind).is_some_and(TypeName::is_queue)
+/// Returns the type of the values that have this RDB type byte, if Redis 7.4 has it.
+pub fn value_type(kind: u8) -> Option<TypeName> {
+    read::type_of(kind)
 }
 
 /// Encodes `value`, as of `now`, as a DUMP payload. All times in a payload are wall time.

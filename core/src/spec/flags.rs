@@ -41,8 +41,6 @@ bitflags::bitflags! {
         const RELEASES = 1 << 40;
         /// Acknowledges the client's pending job and takes the next one, if a queue rule applies.
         const POPS_JOB = 1 << 41;
-        /// Fails if memory is short. No key is evicted to make room for it.
-        const NO_EVICT = 1 << 43;
         /// A write that, like a read, sends a `keymiss` event for each missing key that it tries to
         /// read.
         const NOTIFIES_MISSES = 1 << 14;

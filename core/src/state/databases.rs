@@ -1,12 +1,13 @@
 //! Flushes and swaps databases, with the indexes, jobs and feeds that depend on them.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::State;
 use super::ready::signal_all;
 use super::tables::feeds::{feed_marker, holds_data};
 use super::tables::indexes::{drop_indexes, restart_indexes};
-use super::tables::jobs::drop_jobs;
+use super::tables::jobs::{drop_jobs, pending_jobs};
 use super::tables::shards::raise_version;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::shard::{CONFIGURATION_SHARD, Layout};
@@ -27,7 +28,8 @@ pub(crate) fn flush_all(state: &mut State) {
     state.local.stats.count_flush();
     let mark = state.mark();
     state.local.tracking.change_all(mark);
-    let in_use: Vec<usize> = state.keyspace.databases().in_use().collect();
+    let with_jobs = pending_jobs(state).map(|job| job.db);
+    let in_use: BTreeSet<usize> = state.keyspace.databases().in_use().chain(with_jobs).collect();
     in_use.into_iter().for_each(|db| state.flush_keys(db, holds_data(state, db)));
     drop_jobs(state, None);
     feed_marker(state, None, "flush");

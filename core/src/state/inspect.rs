@@ -192,6 +192,21 @@ impl Replicated {
         current_load(self).map(|load| load.phase)
     }
 
+    /// Returns whether a search index has yet to add some of the existing keys.
+    pub fn has_unfinished_index(&self) -> bool {
+        self.indexes.iter().any(|(_, index)| index.backfill().is_some())
+    }
+
+    /// Returns whether a database has keys, or a record of their deletion.
+    pub(crate) fn has_had_keys(&self) -> bool {
+        self.keyspace.databases().iter().any(|db| db.digest() != 0 || db.flushed_at() > 0)
+    }
+
+    /// Returns whether a flush has ever removed data from a database.
+    pub fn was_flushed(&self, db: usize) -> bool {
+        self.keyspace.db(db).flushed_at() > 0
+    }
+
     /// Returns the databases that a flush would change, because they have keys, pending jobs or
     /// search indexes.
     pub(crate) fn databases_with_data(&self) -> BTreeSet<usize> {

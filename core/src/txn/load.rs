@@ -1,7 +1,5 @@
 //! Operations on the running load, for the handlers of the `LOAD` commands.
 
-use alloc::vec::Vec;
-
 use super::{Txn, View};
 use crate::acl::AclRequest;
 use crate::base::error::{ReplyError, Result};
@@ -9,7 +7,7 @@ use crate::entry::Principal;
 use crate::spec::local_commands::ACL_SETUSER;
 use crate::state::load::deadlines::PostponedDeadlines;
 use crate::state::load::keys::KeyLoader;
-use crate::state::load::{self, LoadMode, LoadPhase};
+use crate::state::load::{self, LoadPhase, LoadRoom};
 use crate::state::tables::load::{Load, current_load};
 use crate::state::users::{check_permission, needs_acl_check};
 use crate::state::{Replicated, State};
@@ -106,7 +104,6 @@ pub(crate) struct RunningLoad<'a> {
     state: &'a mut State,
     load: Load,
     db: usize,
-    seed: u64,
 }
 
 impl<'a> RunningLoad<'a> {
@@ -118,17 +115,11 @@ impl<'a> RunningLoad<'a> {
         let load = current_load(for_administrator(&tx.view())?);
         let load =
             load.filter(|it| it.phase == LoadPhase::Running(tx.caller)).ok_or(NOT_LOADING)?;
-        Ok(Self { state: tx.state, load, db: tx.db, seed: tx.seed })
+        Ok(Self { state: tx.state, load, db: tx.db })
     }
 
-    /// Returns a loader for the selected database. The number is the bytes by which the data may
-    /// exceed its limit.
-    pub(crate) fn keys(self, options: (LoadMode, i64)) -> KeyLoader<'a> {
-        KeyLoader::new(self.state, self.load, self.db, options)
-    }
-
-    /// Calls [`load::evict`].
-    pub(crate) fn evict(self, needed: u64) -> Vec<(usize, Vec<u8>, u64)> {
-        load::evict(self.state, needed, self.seed)
+    /// Returns a loader for the selected database.
+    pub(crate) fn keys(self, room: LoadRoom) -> KeyLoader<'a> {
+        KeyLoader::new(self.state, self.load, self.db, room)
     }
 }

@@ -154,11 +154,6 @@ impl<'a> View<'a> {
         self.state.shard()
     }
 
-    /// Returns whether a flush has ever removed keys from the selected database.
-    pub(crate) fn was_flushed(&self) -> bool {
-        self.state.keyspace.db(self.db).flushed_at() > 0
-    }
-
     /// Returns the indexes of the non-empty databases, in ascending order.
     pub(crate) fn databases_in_use(&self) -> impl Iterator<Item = usize> {
         self.state.keyspace.databases().in_use()

@@ -107,7 +107,7 @@ macro_rules! value_types {
             }
 
             /// Returns whether clients can block on a key of this type.
-            pub(crate) const fn is_queue(self) -> bool {
+            pub const fn is_queue(self) -> bool {
                 match self { Self::String => false, $(Self::$type => $type::IS_QUEUE,)* }
             }
 

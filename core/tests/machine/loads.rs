@@ -2,15 +2,19 @@
 
 use steadfast_core::entry::{encode_register, encode_unreachable};
 use steadfast_core::snapshot::{DumpedPart, SnapshotDecoder};
-use steadfast_core::state::load::{KeyHeader, LoadPhase, POSTPONE_MS, RecordBatch};
+use steadfast_core::state::load::{KeyHeader, LoadMode, LoadPhase, POSTPONE_MS, RecordBatch};
 
 use crate::two_gateways::{OTHER_NODE, TwoGateways, code, local, remote};
 use crate::world::START;
 
 /// Returns the record of a key without a TTL. `value` must have no space.
 fn record(key: &str, value: &str) -> String {
+    record_with(LoadMode::Replace, key, value)
+}
+
+fn record_with(mode: LoadMode, key: &str, value: &str) -> String {
     let mut batch = RecordBatch::default();
-    batch.push(&KeyHeader { key: key.as_bytes(), ..KeyHeader::default() }, value.as_bytes());
+    batch.push(&KeyHeader { key: key.as_bytes(), mode, ..KeyHeader::default() }, value.as_bytes());
     String::from_utf8(batch.take()).expect("short fields are ASCII")
 }
 
@@ -18,7 +22,7 @@ fn record(key: &str, value: &str) -> String {
 const PARTS: [&str; 3] = ["\x01\x03\x01a", "\x01\x02\x01b", "\x01\x01\x01c"];
 
 fn part(number: usize, kind: &str) -> String {
-    format!("LOAD PART REPLACE 0 {number} {kind} {}", record("list", PARTS[number]))
+    format!("LOAD PART EVICT {number} {kind} {}", record("list", PARTS[number]))
 }
 
 #[test]
@@ -39,14 +43,15 @@ fn key_appears_only_with_all_of_its_parts() {
 }
 
 #[test]
-fn merge_skips_only_the_parts_that_the_later_queue_has() {
-    for (later, merged) in [("z a", "z a b c"), ("z a b c", "z a b c"), ("b z", "b z a c")] {
+fn merge_keeps_equal_list_elements() {
+    for (later, merged) in [("z a", "z a a b c"), ("a b c", "a b c a b c")] {
         let mut cluster = TwoGateways::new();
         cluster.query(&format!("RPUSH list {later}"));
         cluster.query(&format!("RPUSH expected {merged}"));
         cluster.send(local(1), "LOAD BEGIN");
-        for line in [part(0, "MORE"), part(1, "MORE"), part(2, "LAST")] {
-            cluster.send(local(1), &line.replace("REPLACE", "MERGE"));
+        for (number, kind) in ["MORE", "MORE", "LAST"].into_iter().enumerate() {
+            let record = record_with(LoadMode::Merge, "list", PARTS[number]);
+            cluster.send(local(1), &format!("LOAD PART EVICT {number} {kind} {record}"));
         }
         assert_eq!(cluster.query("LRANGE list 0 -1"), cluster.query("LRANGE expected 0 -1"));
     }
@@ -55,7 +60,7 @@ fn merge_skips_only_the_parts_that_the_later_queue_has() {
 #[test]
 fn full_node_accepts_a_value_that_needs_no_more_memory() {
     let mut cluster = TwoGateways::new();
-    let load = format!("LOAD KEYS REPLACE 0 {}", record("key", "\0\x03old"));
+    let load = format!("LOAD KEYS EVICT {}", record("key", "\0\x03old"));
     for line in ["SET key new", "LOAD BEGIN", "LOAD CONFIG maxmemory 1", &load] {
         cluster.send(local(1), line);
     }
@@ -123,7 +128,7 @@ fn another_client_ends_a_load_by_removing_its_keys() {
         let mut cluster = TwoGateways::new();
         cluster.send(local(1), "LOAD BEGIN");
         cluster.send(local(2), line);
-        cluster.send(local(1), &format!("LOAD KEYS REPLACE 0 {}", record("key", "\0\x01v")));
+        cluster.send(local(1), &format!("LOAD KEYS EVICT {}", record("key", "\0\x01v")));
         assert_eq!(cluster.world.machine.key_count(0), 1, "{line} came before the first key");
         cluster.send(local(2), line);
         assert_eq!(cluster.ask(local(1), "LOAD END").starts_with("-NOLOAD"), is_ended, "{line}");
@@ -159,4 +164,56 @@ fn another_client_cannot_hide_postponed_fields() {
     cluster.advance(1);
     assert!(cluster.query("HLEN h").ends_with('2'));
     assert!(cluster.query("HPEXPIRETIME h FIELDS 1 b").contains(&at.to_string()));
+}
+
+#[test]
+fn only_a_key_that_differs_is_written() {
+    for (create, value, change) in [
+        ("SET k a", "\0\x01a", "EXPIRE k 99"),
+        ("RPUSH k a b", "\x01\x02\x01a\x01b", "LMOVE k k LEFT RIGHT"),
+        ("SADD k b a", "\x02\x02\x01a\x01b", "SADD k c"),
+        ("ZADD k 1 a", "\x03\x01\x01a\x011", "ZADD k 2 a"),
+        ("HSET k a b", "\x04\x01\x01a\x01b", "HSET k a c"),
+        ("HSET k a b", "\x04\x01\x01a\x01b", "HEXPIRE k 99 FIELDS 1 a"),
+    ] {
+        let mut cluster = TwoGateways::new();
+        cluster.send(local(1), "LOAD BEGIN");
+        for (line, is_written) in [(create, false), (change, true)] {
+            cluster.query(line);
+            let revision = cluster.world.machine.revision();
+            cluster.send(local(1), &format!("LOAD KEYS EVICT {}", record("k", value)));
+            assert_eq!(cluster.world.machine.revision() > revision, is_written, "{line}");
+        }
+    }
+}
+
+#[test]
+fn backup_stays_above_the_limit_until_it_grows_or_the_limit_changes() {
+    for change in ["SET other 1", "CONFIG SET maxmemory 39"] {
+        let mut cluster = TwoGateways::new();
+        cluster.query("CONFIG SET maxmemory 40 maxmemory-policy allkeys-lru");
+        let load = format!("LOAD KEYS RETAIN {}{}", record("a", "\0\x01v"), record("b", "\0\x01v"));
+        for line in ["LOAD BEGIN", &load, "LOAD END", "GET a"] {
+            cluster.send(local(1), line);
+        }
+        assert!(cluster.world.machine.exceeds_limit() && cluster.world.machine.retains_excess());
+        cluster.query(change);
+        assert!(!cluster.world.machine.retains_excess(), "{change}");
+    }
+}
+
+/// A hash remembers the time of its last change, which a replica that has loaded a snapshot lacks.
+#[test]
+#[ignore = "long"]
+fn long_merge_ignores_expired_fields_that_are_not_deleted_yet() {
+    let mut cluster = TwoGateways::new();
+    let fields: Vec<String> = (0..90_000).map(|field| format!("{field} v")).collect();
+    cluster.send(local(1), "LOAD BEGIN");
+    cluster.query("HSETEX h PX 20 FIELDS 1 a later");
+    cluster.query(&format!("HSETEX h PX 10 FIELDS 90000 {}", fields.join(" ")));
+    cluster.query("HSET h b later");
+    cluster.advance(100);
+    let record = record_with(LoadMode::Merge, "h", "\x04\x01\x01a\x03old");
+    cluster.send(local(1), &format!("LOAD KEYS EVICT {record}"));
+    assert!(cluster.query("HGET h a").contains("old"));
 }

@@ -63,7 +63,7 @@ tls:
 
 # One volume per node. The storage class cannot be changed. To change the size, see "Grow the volumes" in docs/kubernetes.md.
 persistence:
-  # Allow 14 times the data limit.
+  # Allow 20 times the data limit.
   size: 10Gi
   # Empty for the default storage class.
   storageClass: ""

@@ -84,14 +84,15 @@ pub struct HistoryLimits {
     pub retention: Duration,
     /// The maximum total size of the history files.
     pub bytes_max: u64,
-    /// Set if `bytes_max` is a default and not the operator's choice. The state before the last
-    /// flush is then kept even if it is larger, and the segments kept for lagging peers count as
-    /// history.
+    /// Set if `bytes_max` is a default and not the operator's choice. It then limits only the log,
+    /// including the segments kept for lagging peers. The state before the last flush is kept even
+    /// if it needs more.
     pub is_auto: bool,
 }
 
 impl HistoryLimits {
-    pub(crate) const fn is_enabled(self) -> bool {
+    /// Returns whether the node keeps any history.
+    pub const fn is_enabled(self) -> bool {
         !self.retention.is_zero() && self.bytes_max > 0
     }
 }

@@ -37,7 +37,8 @@ pub struct SaveRule {
     pub changes: u64,
 }
 
-/// The default size of the history is the data limit, but at most this.
+/// By default, the log in the history may have this multiple of the data limit, up to the maximum.
+const DEFAULT_HISTORY_FACTOR: u64 = 3;
 const DEFAULT_HISTORY_BYTES_MAX: u64 = 1 << 30;
 
 /// The values of `save`, `appendonly`, `dbfilename`, `shutdown-on-sigterm`,
@@ -142,7 +143,8 @@ impl Config {
         if self.persistence.is_off {
             HistoryLimits::default()
         } else if limits.is_auto && data > 0 {
-            HistoryLimits { bytes_max: data.min(DEFAULT_HISTORY_BYTES_MAX), ..limits }
+            let bytes_max = data.saturating_mul(DEFAULT_HISTORY_FACTOR);
+            HistoryLimits { bytes_max: bytes_max.min(DEFAULT_HISTORY_BYTES_MAX), ..limits }
         } else {
             limits
         }
@@ -177,9 +179,9 @@ pub(super) const TABLE: &[Directive] = &[
         "history-max-bytes",
         ValueSyntax::Text("memory | auto"),
         "disk space for this node's history. The oldest history is removed first, and the state \
-         before the last flush is removed last. `auto` is the node's data limit, at most 1gb, but \
-         always covers the last flush of three databases. \
-         The node also removes history when the disk runs low on \
+         before the last flush is removed last. `auto` gives the log three times the node's data \
+         limit, at most 1gb, adds a few snapshots, and always covers the last flush of three \
+         databases. The node also removes history when the disk runs low on \
          space. 0 keeps no history",
         Effect::Runtime(Custom(
             |c| match c.persistence.history {

@@ -98,6 +98,12 @@ fn answer_no_op(
     {
         return false;
     }
+    // An undo learns from the log which keys it must not bring back.
+    if spec.flags.contains(Flags::ONLY_DELETES)
+        && replica.may_undo_flush(&front.env, call.settings.db)
+    {
+        return false;
+    }
     let index = replica.read_index(&front.env, Consistency::Linearizable);
     let index = index.map(|index| index.max(replica.status().last_index()));
     let index = if is_injected(Canary::NoOpWithoutIndex) { Some(0) } else { index };

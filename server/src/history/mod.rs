@@ -75,7 +75,8 @@ pub enum HistoryError {
     NoFlush { db: Option<usize>, ranges: Vec<Range> },
     #[error(
         "the last flush in this history is at entry {0}, but a later flush may be in a part of the \
-         log that is missing. Use the directory of another node, or name this flush with `before-flush:{0}`"
+         log that is missing. Use the directory of another node, or name this flush with \
+         `before-flush:{0}` or `undo --flush {0}`"
     )]
     LaterFlush(u64),
     #[error("entry {index} flushed no key{}. `steadfast history list` shows the flushes", describe_database(*.db))]

@@ -50,8 +50,9 @@ impl FromStr for Point {
             },
         };
         point.ok_or(
-            "expected `latest`, `before-flush`, the index of an entry, or a time with its zone, such \
-             as 2030-01-31T09:30:00Z. `steadfast history list` shows the points that are available",
+            "expected a time ago such as 10m, a time with its zone such as 2030-01-31T09:30:00Z, \
+             the index of an entry, `before-flush` or `latest`. `steadfast history list` shows the \
+             points that are available",
         )
     }
 }

@@ -2,25 +2,26 @@
 //! as they are. Unsupported items are counted but never sent, because inside a transaction they
 //! would abort the other commands.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::machine::request_bytes_min;
 use steadfast_core::shard::SlotSet;
-use steadfast_core::state::load::LoadMode;
+use steadfast_core::state::load::LoadRoom;
 use steadfast_replication::ports::{LocalBoxFuture, Stream};
 use tokio::time::sleep;
 
 use super::ImportError;
-use super::eviction::EvictedKeys;
+use super::account::{Account, SourceKeys};
+use super::eviction::{Effect, EvictedKeys};
 use super::expiry::postpone_in_command;
 use super::feed::{Batches, ImportStep};
 use super::keys::KeyPacker;
-use super::later_writes::encode_note;
+use super::later_writes::encode_notes;
 use super::metadata::{Argv, BackupUsers, Definition, split_setting};
-use super::report::{ImportStats, describe_key, display_key};
+use super::report::{ImportStats, LeftOut, describe_key, display_key};
 use super::shard::{ShardFilter, SourceShards};
 use super::status::TargetStatus;
 use super::target::{Target, handle_error};
@@ -33,10 +34,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 const BEGIN_ATTEMPTS_MAX: u32 = 250;
 /// The setting that is applied last, because it can make the target refuse all writes.
 const MIN_REPLICAS: &str = "min-replicas-to-write";
-/// Storing a part of a value needs at most this many copies of it.
-const PART_COPIES_MAX: u64 = 6;
+/// How often to ask a target that is evicting, but whose data does not shrink because of other
+/// clients.
+const EVICTION_POLLS_MAX: u32 = 500;
 /// Keeps a `LOAD NOTE` within one proposal.
-const NOTED_QUEUES_MAX: usize = 4096;
+const NOTES_MAX: usize = 4096;
+/// The partial keys are deleted when there are this many (see `eviction.rs`).
+const PARTIAL_KEYS_MAX: usize = 1024;
 
 /// What to do with any data that is already on the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -50,7 +54,7 @@ pub enum ExistingData {
     Keep,
 }
 
-/// What to do if the data does not fit into the target's memory.
+/// What to do if a key has no room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WhenFull {
     /// Stop with an error.
@@ -58,9 +62,6 @@ pub enum WhenFull {
     Fail,
     /// Count the keys that do not fit, and go on.
     SkipKeys,
-    /// Evict keys if the policy allows it, and keep this many bytes free for one command. Only for
-    /// the first start, during which the node evicts nothing by itself.
-    Evict(u64),
 }
 
 /// The options of a load.
@@ -68,7 +69,9 @@ pub enum WhenFull {
 pub struct CopyOptions {
     /// What to do with the target's data.
     pub existing: ExistingData,
-    /// What to do if memory is short.
+    /// The memory that the keys may use.
+    pub room: LoadRoom,
+    /// What to do if a key has no room.
     pub when_full: WhenFull,
     /// Whether commands follow the keys. No key then expires before the load has ended.
     pub has_commands: bool,
@@ -78,8 +81,8 @@ pub struct CopyOptions {
     pub applies_settings: bool,
     /// Whether to leave out the users, settings, queue rules and indexes, which all shards share.
     pub skips_definitions: bool,
-    /// For an undo, the index of the flush. The restored queues are then recorded in the log, so that
-    /// a repeated undo does not queue their finished jobs again.
+    /// For an undo, the index of the flush. The merged collections are then recorded in the log, so
+    /// that a repeated undo does not queue their finished jobs again.
     pub undone_flush: Option<u64>,
 }
 
@@ -97,50 +100,36 @@ pub struct Copier {
     /// Whether [`Self::hold_slots`] has begun the load.
     holds_slots: bool,
     packer: KeyPacker,
-    /// Set if this load chooses when the target evicts.
-    evicted_keys: Option<EvictedKeys>,
     /// The commands to run after the last key, each with its database.
     deferred: Vec<(u64, Argv)>,
-    /// The target's count of evicted keys before the import.
-    evicted_before: u64,
+    /// The indexes and aliases to create after the last key.
+    deferred_indexes: Vec<(Argv, bool)>,
     /// The database selected in the source. `selected` is the one selected on the target.
     db: u64,
     selected: u64,
-    in_multi: bool,
+    /// The effects of the commands since MULTI, while a transaction is open.
+    transaction: Option<Vec<Effect>>,
 }
 
 impl Copier {
-    /// Creates a copier that writes to the node at the other end of `stream`.
-    pub fn new(stream: Box<dyn Stream>) -> Self {
-        Self::with_target(Target::new(stream))
-    }
-
-    fn with_target(target: Target) -> Self {
+    /// Creates a copier that writes to the node at the other end of `stream`. It fails if the node
+    /// stays silent for `timeout`.
+    pub fn new(stream: Box<dyn Stream>, timeout: Option<Duration>) -> Self {
         Self {
-            target,
+            target: Target::new(stream, timeout),
             stats: ImportStats::default(),
             options: CopyOptions::default(),
             status: TargetStatus::default(),
             filter: None,
             source_shards: SourceShards::default(),
             holds_slots: false,
-            packer: KeyPacker::new(LoadMode::Replace, 0),
-            evicted_keys: None,
+            packer: KeyPacker::default(),
             deferred: Vec::new(),
-            evicted_before: 0,
+            deferred_indexes: Vec::new(),
             db: 0,
             selected: 0,
-            in_multi: false,
+            transaction: None,
         }
-    }
-
-    /// Ends a load that has failed, and returns a new copier on the same connection.
-    pub(crate) async fn abort(mut self) -> Result<Self, ImportError> {
-        self.target.discard_replies();
-        let commands = ["DISCARD", "SELECT 0", "LOAD FLUSH", "LOAD ABORT"];
-        let commands = commands.map(|line| line.split(' ').map(str::as_bytes).collect());
-        self.target.query(&commands, &mut self.stats).await?;
-        Ok(Self::with_target(self.target))
     }
 
     async fn query(&mut self, args: &[&[u8]]) -> Result<Reply<'static>, ImportError> {
@@ -223,14 +212,15 @@ impl Copier {
             if keys > 0 && options.existing == ExistingData::MustBeEmpty {
                 return Err(ImportError::NotEmpty(keys));
             }
-            if let (WhenFull::Evict(margin), true) = (options.when_full, self.status.evicts()) {
-                self.evicted_keys = Some(EvictedKeys::new(options.has_commands, margin));
-            }
-            self.stats.unrecorded_queues = options.undone_flush.map(|_| Vec::new());
+            self.target.account = Account::new(match options.existing {
+                ExistingData::Keep => SourceKeys::Listed(BTreeMap::new()),
+                _ if options.has_commands => SourceKeys::Replayed(EvictedKeys::default()),
+                _ => SourceKeys::All,
+            });
+            self.packer = KeyPacker::new(options.room);
             self.stats.target_shards = Vec::from_iter(self.status.shard().map(str::to_owned));
             self.filter = self.status.shard().map(|_| ShardFilter::new(self.status.slots()));
             self.options = options;
-            self.evicted_before = self.evicted_keys().await?;
             Ok(())
         })
     }
@@ -245,8 +235,8 @@ impl Copier {
         undone_flush: Option<u64>,
     ) -> Result<(), ImportError> {
         self.status().await?; // an earlier file may have changed the settings
-        self.record_queues().await?;
-        self.stats.unrecorded_queues = undone_flush.map(|_| Vec::new());
+        self.send_notes().await?;
+        self.set_room(self.options.room).await?;
         (self.options.skips_definitions, self.options.undone_flush) =
             (skips_definitions, undone_flush);
         Ok(())
@@ -276,7 +266,7 @@ impl Copier {
     /// # Errors
     /// The connection fails, or the target refuses a command.
     pub async fn keep_open(&mut self) -> Result<(), ImportError> {
-        self.target.send(&[b"LOAD", b"STATUS"], &mut self.stats).await?;
+        self.target.send(&[b"LOAD", b"STATUS"], Vec::new(), &mut self.stats).await?;
         self.target.finish(&mut self.stats).await
     }
 
@@ -312,26 +302,12 @@ impl Copier {
         Ok(())
     }
 
-    async fn evicted_keys(&mut self) -> Result<u64, ImportError> {
-        let text = match self.query(&[b"INFO", b"stats"]).await? {
-            Reply::Bulk(text) | Reply::Verbatim(text) => text,
-            // INFO may be disabled. An eviction can damage only the commands that are replayed.
-            Reply::Error(_) if !self.options.has_commands => return Ok(0),
-            Reply::Error(error) => return Err(ImportError::refused("INFO".to_owned(), &error)),
-            _ => return Err(ImportError::NoEvictionCount),
-        };
-        let text = String::from_utf8_lossy(&text);
-        let number = text.lines().find_map(|line| line.strip_prefix("evicted_keys:"));
-        number.and_then(|number| number.parse().ok()).ok_or(ImportError::NoEvictionCount)
-    }
-
-    /// Waits for all replies, and updates the count of keys that the target has evicted.
+    /// Waits for all replies, and deletes what commands have made of evicted keys.
     ///
     /// # Errors
-    /// The target is full, or has ended the load. Or a key was evicted while commands are being
-    /// replayed: a later command could recreate it with only part of its contents.
+    /// The target is full, or has ended the load.
     pub async fn check_target(&mut self) -> Result<(), ImportError> {
-        if self.in_multi {
+        if self.transaction.is_some() {
             return Ok(()); // the query would become part of the transaction
         }
         if self.stats.has_started && self.has_lost_load().await? {
@@ -342,16 +318,22 @@ impl Copier {
             }
             return Err(ImportError::Aborted);
         }
-        self.check_memory()?;
-        if let Some(evicted) = &self.evicted_keys {
-            (self.stats.evicted, self.stats.evicted_bytes) = evicted.totals();
-            return Ok(());
+        let partial = self.target.account.evicted_keys().map(EvictedKeys::take_partial);
+        for (db, key) in partial.into_iter().flatten() {
+            self.send_in(db, &[b"UNLINK".to_vec(), key]).await?;
         }
-        self.stats.evicted = self.evicted_keys().await?.saturating_sub(self.evicted_before);
-        match self.stats.evicted {
-            evicted @ 1.. if self.options.has_commands => Err(ImportError::Evicted(evicted)),
-            _ => Ok(()),
-        }
+        self.count_evicted_keys();
+        self.check_memory()
+    }
+
+    /// Updates the keys that a load with commands has left out. Returns whether there are any.
+    fn count_evicted_keys(&mut self) -> bool {
+        let Some(keys) = self.target.account.evicted_keys().map(|it| it.list()) else {
+            return false;
+        };
+        let has_any = keys.count > 0;
+        self.stats.left_out.insert(LeftOut::Evicted, keys);
+        has_any
     }
 
     /// Returns whether the load has ended. Another tool may have begun its own since.
@@ -363,33 +345,31 @@ impl Copier {
     }
 
     fn check_memory(&self) -> Result<(), ImportError> {
-        match self.stats.first_unfitting() {
-            Some(key) if self.options.when_full != WhenFull::SkipKeys => {
-                Err(ImportError::Full(key.clone()))
+        match self.options.when_full {
+            WhenFull::Fail => {
+                self.stats.first_unfitting().map_or(Ok(()), |key| Err(ImportError::Full(key)))
             }
-            _ => Ok(()),
+            WhenFull::SkipKeys => Ok(()),
         }
     }
 
-    /// Evicts keys if that is due before `bytes` of input, for which a request needs `needed` bytes.
-    async fn make_room(&mut self, bytes: u64, needed: u64) -> Result<(), ImportError> {
-        let due = self.evicted_keys.as_mut().and_then(|it| it.count_input(bytes, needed));
-        let Some(needed) = due.filter(|_| !self.in_multi) else { return Ok(()) };
-        let mut evicted = self.evicted_keys.take().expect("the eviction is due");
-        let needed = needed.to_string();
-        while let Reply::Array(keys) =
-            self.query_ok(&[b"LOAD", b"EVICT", needed.as_bytes()]).await?
-            && !keys.is_empty()
+    async fn set_room(&mut self, room: LoadRoom) -> Result<(), ImportError> {
+        self.send_batch().await?;
+        self.packer = KeyPacker::new(room);
+        Ok(())
+    }
+
+    /// Lets an empty target hold all that a node with the same limit has held.
+    async fn apply_data_limit(&mut self, source_limit: u64) -> Result<(), ImportError> {
+        let is_unlimited = self.options.room == LoadRoom::UNLIMITED;
+        let is_empty = self.options.existing != ExistingData::Keep && self.stats.keys == 0;
+        let target = self.status().await?;
+        if is_empty
+            && source_limit <= target.data_limit()
+            && (is_unlimited || target.indexes().is_empty())
         {
-            for key in keys.as_chunks().0 {
-                let [Reply::Int(db), Reply::Bulk(key), Reply::Int(bytes)] = key else {
-                    return Err(ImportError::Protocol);
-                };
-                evicted.add(*db as u64, key, *bytes as u64);
-            }
+            self.set_room(LoadRoom::Retain).await?;
         }
-        evicted.schedule(self.status().await?.free_bytes(), bytes);
-        self.evicted_keys = Some(evicted);
         Ok(())
     }
 
@@ -468,10 +448,7 @@ impl Copier {
         match step {
             ImportStep::Item(RdbItem::Key(entry)) => self.send_key(&entry).await?,
             ImportStep::Item(item) => Box::pin(self.apply_item(item)).await?,
-            ImportStep::Pass { mode, excess } => {
-                self.send_batch().await?;
-                self.packer = KeyPacker::new(mode, excess);
-            }
+            ImportStep::Room(room) => self.set_room(room).await?,
             ImportStep::Command(args, offset) => {
                 Box::pin(self.command(args)).await?;
                 self.target.record_sent_offset(offset);
@@ -482,16 +459,16 @@ impl Copier {
             }
             ImportStep::Notice(_) => {}
         }
-        self.record_queues().await?;
+        self.send_notes().await?;
         self.check_memory()
     }
 
-    /// Writes to the log which queues of an undo the target has confirmed since the last call.
-    async fn record_queues(&mut self) -> Result<(), ImportError> {
+    /// Writes to the log which collections of an undo the target has confirmed since the last call.
+    async fn send_notes(&mut self) -> Result<(), ImportError> {
+        let notes = self.target.account.take_notes();
         let Some(flush_index) = self.options.undone_flush else { return Ok(()) };
-        let queues = self.stats.unrecorded_queues.replace(Vec::new()).unwrap_or_default();
-        for queues in queues.chunks(NOTED_QUEUES_MAX) {
-            self.send(&[b"LOAD", b"NOTE", &encode_note(flush_index, queues)]).await?;
+        for notes in notes.chunks(NOTES_MAX) {
+            self.send(&[b"LOAD", b"NOTE", &encode_notes(flush_index, notes)]).await?;
         }
         Ok(())
     }
@@ -529,21 +506,23 @@ impl Copier {
             }
             RdbItem::Setting(_) | RdbItem::User(_) if self.options.skips_definitions => {}
             RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
-            // The node that wrote the file may have been above its limit, and so may an equal node.
-            RdbItem::DataLimit(bytes) => {
-                if self.options.existing != ExistingData::Keep
-                    && bytes <= self.status().await?.data_limit()
-                    && self.status.indexes().is_empty()
-                {
-                    self.packer = KeyPacker::new(LoadMode::Replace, i64::MAX);
+            RdbItem::DataLimit(bytes) => self.apply_data_limit(bytes).await?,
+            RdbItem::UnfinishedIndex => {
+                self.stats.has_unfinished_index = true;
+                // The evictions for the rest of the index must happen while they can be reported.
+                if self.packer.room() == LoadRoom::Retain {
+                    self.set_room(LoadRoom::UNLIMITED).await?;
                 }
+            }
+            RdbItem::OmittedPassword => {
+                self.stats.lacks_password = !self.has_default_password().await?;
             }
             RdbItem::Setting(text) => self.add_setting(&text).await?,
             RdbItem::Definition(line) => match Definition::parse(&line) {
                 Some(Definition::Feed(db, command)) => self.add_feed(db, command),
                 _ if self.options.skips_definitions => {}
-                Some(Definition::Index(command)) => self.create_index(&command, false).await?,
-                Some(Definition::IndexAlias(command)) => self.create_index(&command, true).await?,
+                Some(Definition::Index(command)) => self.add_index(command, false).await?,
+                Some(Definition::IndexAlias(command)) => self.add_index(command, true).await?,
                 Some(Definition::QueueRule(db, command)) => self.send_in(db, &command).await?,
                 None => {
                     self.stats
@@ -597,8 +576,6 @@ impl Copier {
             }
             return Ok(());
         }
-        let bytes = (entry.key.len() + entry.decoded_bytes) as u64;
-        self.make_room(bytes, PART_COPIES_MAX * bytes).await?;
         if KeyPacker::is_large(entry) {
             for command in self.packer.take().into_iter().chain(self.packer.parts(entry)) {
                 self.target.send_keys(command, &mut self.stats).await?;
@@ -623,9 +600,11 @@ impl Copier {
     async fn command(&mut self, mut args: Vec<Vec<u8>>) -> Result<(), ImportError> {
         let name =
             args.first().expect("the reader rejects a command without a name").to_ascii_uppercase();
-        let (bytes, longest) = (args.iter().map(Vec::len).sum(), args.iter().map(Vec::len).max());
-        let needed = request_bytes_min(&name, bytes, longest.unwrap_or(0));
-        self.make_room(bytes as u64, needed.unwrap_or(0)).await?;
+        let evicted = self.target.account.evicted_keys();
+        if evicted.is_some_and(|it| it.partial_count() >= PARTIAL_KEYS_MAX) {
+            self.check_target().await?;
+        }
+        let mut effects = Vec::new();
         match &*name {
             b"REPLCONF" => return Ok(()), // meaningful only between a primary and its replicas
             // An idle primary sends PING periodically. Forward it so that the target's idle
@@ -640,8 +619,8 @@ impl Copier {
                 self.stats.skipped.insert("commands that define search indexes".to_owned());
                 return Ok(());
             }
-            b"MULTI" => self.in_multi = true,
-            b"EXEC" => self.in_multi = false,
+            b"MULTI" => self.transaction = Some(Vec::new()),
+            b"EXEC" => effects = self.transaction.take().unwrap_or_default(),
             b"RESTORE" | b"RESTORE-ASKING" => convert_argument(args.get_mut(3)),
             b"FUNCTION" if args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"RESTORE")) => {
                 convert_argument(args.get_mut(2));
@@ -662,20 +641,26 @@ impl Copier {
             return Ok(());
         }
         self.stats.commands += 1;
-        if let Some(keys) = self.evicted_keys.as_mut().and_then(|it| it.follow(self.db, &argv)) {
-            for (db, key) in keys {
-                self.send_in(db, &[b"DEL".to_vec(), key.to_vec()]).await?;
-            }
-            return Ok(());
-        }
+        self.transaction.as_mut().unwrap_or(&mut effects).extend(Effect::of(self.db, &argv));
         if self.options.has_commands {
             postpone_in_command(&mut args);
         }
-        self.send_in(self.db, &args).await
+        self.send_batch().await?;
+        let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+        self.target.send(&argv, effects, &mut self.stats).await
     }
 
-    /// Creates a search index or an alias. An index precedes the keys, so that the target counts its
-    /// memory as they arrive. An index that the target already has is kept.
+    /// An index precedes the keys, so that the target counts its memory as they arrive. An
+    /// unfinished one follows them if the target cannot evict, because it could take their room.
+    async fn add_index(&mut self, command: Argv, is_alias: bool) -> Result<(), ImportError> {
+        if self.stats.has_unfinished_index && !self.status.evicts() {
+            self.deferred_indexes.push((command, is_alias));
+            return Ok(());
+        }
+        self.create_index(&command, is_alias).await
+    }
+
+    /// Creates a search index or an alias. An index that the target already has is kept.
     async fn create_index(
         &mut self,
         command: &[Vec<u8>],
@@ -708,25 +693,22 @@ impl Copier {
     pub fn finish(&mut self) -> LocalBoxFuture<'_, Result<(), ImportError>> {
         Box::pin(async move {
             self.start().await?;
-            if std::mem::take(&mut self.in_multi) {
+            if self.transaction.take().is_some() {
                 // The stream ended before EXEC, so the transaction never ran on the source.
                 self.query_ok(&[b"DISCARD"]).await?;
                 self.selected = u64::MAX; // it may have had a SELECT
             }
-            self.make_room(u64::MAX, 0).await?;
             self.check_target().await?;
-            self.record_queues().await?;
+            for (command, is_alias) in std::mem::take(&mut self.deferred_indexes) {
+                self.create_index(&command, is_alias).await?;
+            }
             let (own_user, users) = self.options.users.take().unwrap_or_default().into_commands();
             self.stats.restored_users = (own_user.len() + users.len()) as u64;
             let users = users.into_iter().map(|command| (0, command));
             for (db, command) in users.chain(std::mem::take(&mut self.deferred).into_iter().rev()) {
                 self.send_in(db, &command).await?;
             }
-            self.await_replies().await?;
-            self.query_ok(&[b"LOAD", b"END"]).await?;
-            while self.status().await?.text("phase") == "ending" {
-                sleep(RETRY_DELAY).await;
-            }
+            self.end_load().await?;
             match self.query_ok(&[b"WAITAOF", b"1", b"0", b"0"]).await {
                 Err(error) if error.is_reply(&NO_LOCAL_DISK) => {
                     self.stats.is_in_memory_only = true;
@@ -740,9 +722,29 @@ impl Copier {
         })
     }
 
+    /// Ends the load once the target has reported the evictions that the load has caused.
+    async fn end_load(&mut self) -> Result<(), ImportError> {
+        self.send_notes().await?;
+        let (mut used_min, mut polls) = (u64::MAX, 0);
+        while self.status().await?.text("evicting") == "yes" && polls < EVICTION_POLLS_MAX {
+            let used = self.status.number("used");
+            (used_min, polls) = (used.min(used_min), if used < used_min { 0 } else { polls + 1 });
+            sleep(RETRY_DELAY).await;
+        }
+        self.send_notes().await?;
+        self.query_ok(&[b"LOAD", b"END"]).await?;
+        while self.status().await?.text("phase") == "ending" {
+            sleep(RETRY_DELAY).await;
+        }
+        if self.count_evicted_keys() {
+            self.stats.keys = self.status.keys(); // commands may have created the evicted keys
+        }
+        Ok(())
+    }
+
     async fn send(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {
         self.send_batch().await?;
-        self.target.send(args, &mut self.stats).await
+        self.target.send(args, Vec::new(), &mut self.stats).await
     }
 
     /// Sends a command for a database, or counts it as omitted if the target lacks that database.
@@ -778,25 +780,29 @@ fn convert_argument(payload: Option<&mut Vec<u8>>) {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncWriteExt, duplex};
+    use tokio::io::duplex;
 
     use super::*;
 
-    /// A missing eviction count must be an error, because evictions would otherwise go unnoticed. A
-    /// setting with no value must be reported instead of being set to an empty string.
     #[test]
-    fn missing_values_are_reported() {
+    fn setting_without_a_value_is_reported() {
         let runtime =
             tokio::runtime::Builder::new_current_thread().build().expect("the runtime starts");
         runtime.block_on(async {
-            let (stream, mut node) = duplex(1024);
-            node.write_all(b"$7\r\n# Stats\r\n").await.expect("the pipe has enough capacity");
-            let mut copier = Copier::new(Box::new(stream));
-            assert!(matches!(copier.evicted_keys().await, Err(ImportError::NoEvictionCount)));
-
+            let mut copier = Copier::new(Box::new(duplex(1024).0), None);
             let setting = RdbItem::Setting(b"evict-protect-keys".to_vec());
             copier.apply_item(setting).await.expect("nothing is sent");
             assert!(copier.stats.describe_omitted().contains("settings without a value"));
+        });
+    }
+
+    #[test]
+    fn silent_target_is_an_error() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        runtime.expect("the runtime starts").block_on(async {
+            let (stream, _node) = duplex(1024);
+            let mut copier = Copier::new(Box::new(stream), Some(Duration::from_millis(1)));
+            assert!(matches!(copier.status().await, Err(ImportError::NoReply(_))));
         });
     }
 }

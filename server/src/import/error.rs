@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use steadfast_core::base::error::{Code, ReplyError};
 use thiserror::Error;
@@ -49,20 +50,18 @@ pub enum ImportError {
     )]
     NotEmpty(u64),
     #[error(
-        "the target node ran out of memory, and {0} keys were evicted that later commands may \
-         depend on. Raise `maxmemory` on the target until the import is complete (CONFIG SET \
-         maxmemory), or add memory to the smallest node"
+        "the target node has not answered for {} s. Check it with `steadfast status`",
+        .0.as_secs()
     )]
-    Evicted(u64),
-    #[error("the target node does not report evicted_keys in INFO")]
-    NoEvictionCount,
+    NoReply(Duration),
     #[error(
         "the data needs {} of memory, and the target has room for {}. Raise `maxmemory`, or give \
-         the smallest node more memory",
+         the smallest node more memory{}",
         format_bytes(*.needed),
-        format_bytes(*.available)
+        format_bytes(*.available),
+        if *.can_evict { ". To load it anyway and evict keys, add --evict" } else { "" }
     )]
-    TooLarge { needed: u64, available: u64 },
+    TooLarge { needed: u64, available: u64, can_evict: bool },
     #[error(
         "the data needs {needed} databases, and the target has {available}. Raise the setting `databases`"
     )]

@@ -1,91 +1,41 @@
-//! Tracks the keys that the first start evicts when Redis's files hold more than fits.
+//! Tracks the keys that the target evicts while the commands of Redis are replayed.
 //!
-//! A later command of an append-only file must not run on an evicted key: HSET would recreate a hash
-//! with one field, and INCR a counter without its TTL. The node therefore evicts only when the
-//! import asks for it, and names the keys. Such a key stays absent until a command overwrites it,
-//! and so does every key that a command computes from it.
+//! A later command can recreate a part of such a key: HSET a hash with one field, and INCR a
+//! counter without its TTL. The key counts as evicted until a command overwrites or deletes it, and
+//! so does every key that a command computes from it. The import deletes these partial keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::commands::resolve;
 use steadfast_core::spec::KeyFlags;
 
-/// The node is asked to evict after at least this much input. Its headroom holds the result.
-const INTERVAL_BYTES_MIN: u64 = 512 << 10;
-/// How much larger than its input data is expected to be at most.
-const EXPANSION_MAX: u64 = 16;
+use super::report::{KeyList, NAMES_MAX};
 
-/// The keys that Redis had at the current position of its files, and that the node lacks.
-#[derive(Debug, Default)]
-pub(super) struct EvictedKeys {
-    /// The size in bytes of each key, by database and hash of its name. Without commands to replay,
-    /// the keys are only counted in `others`.
-    named: BTreeMap<u64, BTreeMap<u64, u32>>,
-    others: (u64, u64),
-    has_commands: bool,
-    /// The bytes that stay free for one request.
-    margin: u64,
-    bytes_until_due: u64,
+/// What a command does with keys.
+#[derive(Debug)]
+pub(super) enum Effect {
+    /// It uses these keys, each with its database.
+    Keys(Vec<(u64, Vec<u8>, KeyFlags)>),
+    /// It empties a database, or all of them.
+    Flush(Option<u64>),
+    Swap(u64, u64),
 }
 
-impl EvictedKeys {
-    pub(super) fn new(has_commands: bool, margin: u64) -> Self {
-        Self { has_commands, margin, ..Self::default() }
-    }
-
-    /// Counts `bytes` of input for a request that needs `needed` bytes. If it is time to evict,
-    /// returns how many bytes must be free.
-    pub(super) fn count_input(&mut self, bytes: u64, needed: u64) -> Option<u64> {
-        self.bytes_until_due = self.bytes_until_due.saturating_sub(bytes);
-        (self.bytes_until_due == 0).then_some(needed.max(self.margin))
-    }
-
-    /// Schedules the next eviction, given the memory that is free after this one, and the input
-    /// that was waiting for it.
-    pub(super) fn schedule(&mut self, free_bytes: u64, waiting_bytes: u64) {
-        let free_bytes = free_bytes.saturating_sub(self.margin);
-        self.bytes_until_due =
-            (free_bytes / EXPANSION_MAX).max(INTERVAL_BYTES_MIN).saturating_sub(waiting_bytes);
-    }
-
-    pub(super) fn add(&mut self, db: u64, key: &[u8], bytes: u64) {
-        if self.has_commands {
-            let bytes = bytes.try_into().unwrap_or(u32::MAX);
-            self.named.entry(db).or_default().entry(xxh3_64(key)).or_insert(bytes);
-        } else {
-            self.others = (self.others.0 + 1, self.others.1 + bytes);
-        }
-    }
-
-    /// Returns the number of keys and their bytes.
-    pub(super) fn totals(&self) -> (u64, u64) {
-        let sizes = self.named.values().flat_map(BTreeMap::values);
-        sizes.fold(self.others, |(keys, bytes), size| (keys + 1, bytes + u64::from(*size)))
-    }
-
-    /// Follows a command that Redis has run in database `db`. Returns `None` if the node can run it
-    /// too. Otherwise returns the keys that the node must delete instead, each with its database.
-    pub(super) fn follow<'a>(
-        &mut self,
-        db: u64,
-        argv: &[&'a [u8]],
-    ) -> Option<Vec<(u64, &'a [u8])>> {
-        let spec = resolve(argv).ok().filter(|_| !self.named.is_empty())?;
+impl Effect {
+    /// Returns the effect of a command that Redis has run in database `db`, if it is a valid one.
+    pub(super) fn of(db: u64, argv: &[&[u8]]) -> Option<Self> {
+        let spec = resolve(argv).ok()?;
         let number = |at: usize| parse_int(argv.get(at)?).map(i64::unsigned_abs);
         let option = |name: &[u8]| (3..argv.len()).find(|at| argv[*at].eq_ignore_ascii_case(name));
         let keys = spec.keys.with_flags(argv).into_iter().flatten().filter(|(_, it)| it.is_key());
-        let mut keys: Vec<_> = keys.map(|(at, flags)| (db, argv[at], flags)).collect();
+        let mut keys: Vec<_> = keys.map(|(at, flags)| (db, argv[at].to_vec(), flags)).collect();
         match spec.name {
-            "FLUSHALL" => self.named.clear(),
-            "FLUSHDB" => drop(self.named.remove(&db)),
-            "SWAPDB" => {
-                let pairs = [(number(1)?, number(2)?), (number(2)?, number(1)?)];
-                let moved = pairs.map(|(from, to)| Some((to, self.named.remove(&from)?)));
-                self.named.extend(moved.into_iter().flatten());
-            }
-            "MOVE" => keys.push((number(2)?, argv[1], KeyFlags::OW)),
+            "FLUSHALL" => return Some(Self::Flush(None)),
+            "FLUSHDB" => return Some(Self::Flush(Some(db))),
+            "SWAPDB" => return Some(Self::Swap(number(1)?, number(2)?)),
+            "MOVE" => keys.push((number(2)?, argv[1].to_vec(), KeyFlags::OW)),
             "COPY" => keys[1].0 = option(b"DB").and_then(|at| number(at + 1)).unwrap_or(db),
             "SET"
                 if [&b"XX"[..], b"KEEPTTL", b"IFEQ", b"IFDEQ"]
@@ -97,19 +47,89 @@ impl EvictedKeys {
             "SET" | "GETSET" => keys[0].2 = KeyFlags::OW,
             _ => {}
         }
-        let needs_evicted = keys.iter().any(|(db, key, flags)| {
-            !flags.intersects(KeyFlags::OW | KeyFlags::RM)
-                && self.named.get(db).is_some_and(|keys| keys.contains_key(&xxh3_64(key)))
-        });
-        keys.retain(|(.., flags)| !flags.contains(KeyFlags::RO));
-        for (db, key, _) in &keys {
-            if needs_evicted {
-                self.add(*db, key, 0);
-            } else if let Some(keys) = self.named.get_mut(db) {
-                keys.remove(&xxh3_64(key));
+        Some(Self::Keys(keys))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Database {
+    /// The hashes of the names of all evicted keys.
+    hashes: BTreeSet<u64>,
+    /// Some of those names.
+    examples: BTreeSet<Vec<u8>>,
+    /// The evicted keys that may exist with a part of their value.
+    partial: BTreeSet<Vec<u8>>,
+}
+
+/// The keys that Redis had after the commands that were followed so far, and that the target lacks.
+#[derive(Debug, Default)]
+pub(super) struct EvictedKeys(BTreeMap<u64, Database>);
+
+impl EvictedKeys {
+    pub(super) fn add(&mut self, db: u64, key: &[u8]) {
+        let database = self.0.entry(db).or_default();
+        database.hashes.insert(xxh3_64(key));
+        if database.examples.len() < NAMES_MAX {
+            database.examples.insert(key.to_vec());
+        }
+    }
+
+    pub(super) fn list(&self) -> KeyList {
+        let mut list = KeyList::default();
+        for (db, database) in &self.0 {
+            database.examples.iter().for_each(|key| list.add(*db, key));
+            list.count += database.hashes.len().saturating_sub(database.examples.len()) as u64;
+        }
+        list
+    }
+
+    pub(super) fn partial_count(&self) -> usize {
+        self.0.values().map(|database| database.partial.len()).sum()
+    }
+
+    /// Takes the keys that the target must delete, each with its database.
+    pub(super) fn take_partial(&mut self) -> Vec<(u64, Vec<u8>)> {
+        let by_db = self.0.iter_mut().map(|(db, it)| (*db, std::mem::take(&mut it.partial)));
+        by_db.flat_map(|(db, keys)| keys.into_iter().map(move |key| (db, key))).collect()
+    }
+
+    /// Follows a command that the target has run. Returns false if it has needed an evicted key.
+    pub(super) fn follow(&mut self, effect: Effect) -> bool {
+        match effect {
+            Effect::Keys(keys) => return self.follow_keys(keys),
+            Effect::Flush(flushed) => self.0.retain(|db, _| flushed.is_some_and(|it| it != *db)),
+            Effect::Swap(one, other) => {
+                let pairs = [(one, other), (other, one)];
+                let moved = pairs.map(|(from, to)| Some((to, self.0.remove(&from)?)));
+                self.0.extend(moved.into_iter().flatten());
             }
         }
-        needs_evicted.then(|| keys.into_iter().map(|(db, key, _)| (db, key)).collect())
+        true
+    }
+
+    fn contains(&self, db: u64, key: &[u8]) -> bool {
+        self.0.get(&db).is_some_and(|it| it.hashes.contains(&xxh3_64(key)))
+    }
+
+    fn follow_keys(&mut self, keys: Vec<(u64, Vec<u8>, KeyFlags)>) -> bool {
+        let needs_evicted = keys.iter().any(|(db, key, flags)| {
+            !flags.intersects(KeyFlags::OW | KeyFlags::RM) && self.contains(*db, key)
+        });
+        for (db, key, flags) in keys.into_iter().filter(|(.., flags)| !flags.contains(KeyFlags::RO))
+        {
+            // The source of a move loses the same element, whatever its destination holds.
+            let is_intact_source = flags.contains(KeyFlags::DELETE) && !self.contains(db, &key);
+            if needs_evicted && !is_intact_source {
+                self.add(db, &key);
+                self.0.entry(db).or_default().partial.insert(key);
+            } else if let Some(database) = self.0.get_mut(&db)
+                && database.hashes.remove(&xxh3_64(&key))
+            {
+                database.examples.remove(&key);
+                database.partial.remove(&key);
+            }
+        }
+        !needs_evicted
     }
 }
 
@@ -119,13 +139,14 @@ mod tests {
 
     #[test]
     fn evicted_key_stays_absent_until_it_is_overwritten() {
-        let mut evicted = EvictedKeys::new(true, 0);
-        evicted.add(0, b"gone", 100);
+        let mut evicted = EvictedKeys::default();
+        evicted.add(0, b"gone");
         for (db, line, deleted) in [
             (0, "HSET other f v", None),
             (1, "HSET gone f v", None),
             (0, "HSET gone f v", Some("0:gone")),
             (0, "SET gone v KEEPTTL", Some("0:gone")),
+            (0, "LMOVE other gone LEFT RIGHT", Some("0:gone")),
             (0, "SUNIONSTORE union other gone", Some("0:union")),
             (0, "SADD union m", Some("0:union")),
             (0, "DEL union", None),
@@ -139,12 +160,13 @@ mod tests {
             (0, "APPEND gone v", None),
         ] {
             let argv: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-            let found = evicted.follow(db, &argv).map(|keys| {
+            let is_intact = evicted.follow(Effect::of(db, &argv).expect("the command is valid"));
+            let found = Some(evicted.take_partial()).filter(|_| !is_intact).map(|keys| {
                 let names = keys.iter().map(|(db, key)| format!("{db}:{}", key.escape_ascii()));
                 names.collect::<Vec<_>>().join(" ")
             });
             assert_eq!(found.as_deref(), deleted, "{line}");
         }
-        assert_eq!(evicted.totals(), (1, 0));
+        assert_eq!(evicted.list().count, 1);
     }
 }

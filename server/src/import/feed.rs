@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use steadfast_core::state::load::LoadMode;
+use steadfast_core::state::load::LoadRoom;
 use tokio::sync::mpsc;
 
 use super::ImportError;
@@ -23,13 +23,8 @@ const BATCHES_WAITING_MAX: usize = 2;
 pub enum ImportStep {
     /// An item from an RDB file.
     Item(RdbItem),
-    /// The options of the following keys.
-    Pass {
-        /// What happens to a key that the target has.
-        mode: LoadMode,
-        /// The bytes by which the target may exceed its limit. If negative, that much stays free.
-        excess: i64,
-    },
+    /// The memory that the following keys may use.
+    Room(LoadRoom),
     /// A command, and the stream offset just after it.
     Command(Vec<Vec<u8>>, u64),
     /// The initial snapshot is complete. The commands that follow start at this stream offset.

@@ -51,8 +51,10 @@ impl FileReader<'_> {
     pub fn steps(&self, plan: Option<&LoadPlan>, on_step: OnStep<'_>) -> Result<(), ImportError> {
         let Some(plan) = plan else { return self.read(true, &mut |_| true, on_step) };
         let mut counted_before = ImportStats::default();
-        for (at, (pass, mode, excess)) in plan.passes().enumerate() {
-            on_step(ImportStep::Pass { mode, excess }).map_err(failed(&self.files.location))?;
+        for (at, (pass, room)) in plan.passes().enumerate() {
+            if let Some(room) = room {
+                on_step(ImportStep::Room(room)).map_err(failed(&self.files.location))?;
+            }
             let select =
                 &mut |it: &mut RdbEntry| plan.pass_of(it, &mut counted_before) == Some(pass);
             self.read(at + 1 == plan.passes().len(), select, &mut |step| match &step {

@@ -1,57 +1,55 @@
-//! Reads what clients have done since a flush. The target cannot tell an undo that a missing key or
-//! element was deleted on purpose, which keys hold jobs, or at which end a list grows.
+//! Reads which keys clients have written since a flush. The target cannot tell an undo that a
+//! missing key was deleted on purpose, which keys have workers, or at which end a list grows.
 //!
-//! The requests are not replayed, because that would need a second state, and a deletion of missing
-//! data would leave no trace. So what a script does is unknown. When in doubt, the old data comes back.
+//! The requests are not replayed, because that would need a second state, and a deletion of a
+//! missing key would leave no trace. Every logged write counts, for the keys that its table entry
+//! declares.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use steadfast_core::base::xxh3::xxh3_128_with_seed;
-use steadfast_core::commands::resolve;
+use steadfast_core::base::stamp::Stamp;
+use steadfast_core::commands::{expires_at_once, resolve};
 use steadfast_core::entry::{self, BatchPart, Call, Op, Proposal, Request, RequestBody};
-use steadfast_core::machine::StateMachine;
-use steadfast_core::spec::{Categories, Flags};
+use steadfast_core::spec::{Categories, Flags, KeyAccess, KeyFlags, Keys};
 use steadfast_replication::types::DatabaseSet;
 
-use crate::history::{History, PastState, ReplaySource};
-use crate::replica::sandbox::LuaSandbox;
+use super::key_id::KeyId;
+use crate::history::{History, PastState, ReplaySource, has_flush_command};
 
-const COLLECTIONS: Categories = Categories::LIST
-    .union(Categories::SORTED_SET)
-    .union(Categories::STREAM)
-    .union(Categories::SET)
-    .union(Categories::HASH);
-
-/// Identifies a key. The first two bytes are its database, and the others a hash of its name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct KeyId([u8; 10]);
-
-impl KeyId {
-    pub(super) fn new(db: u64, key: &[u8]) -> Self {
-        let mut bytes = [0; 10];
-        bytes[..2].copy_from_slice(&(db as u16).to_be_bytes());
-        bytes[2..].copy_from_slice(&(xxh3_128_with_seed(key, db) as u64).to_be_bytes());
-        Self(bytes)
-    }
-
-    fn is_in(self, databases: DatabaseSet) -> bool {
-        let db = u16::from_be_bytes([self.0[0], self.0[1]]);
-        databases.intersects(DatabaseSet::from_iter([db.into()]))
-    }
+/// What an undo writes to the log about a collection, so that a repeated undo does not merge it
+/// again.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Note {
+    Restored(KeyId),
+    Evicted(KeyId),
 }
 
-/// Returns the argument of a `LOAD NOTE` which says that the undo of the flush in entry
-/// `flush_index` has restored these queues.
-pub(super) fn encode_note(flush_index: u64, queues: &[KeyId]) -> Vec<u8> {
-    flush_index.to_be_bytes().into_iter().chain(queues.iter().flat_map(|id| id.0)).collect()
+/// Returns the argument of a `LOAD NOTE` for the undo of the flush in entry `flush_index`.
+pub(super) fn encode_notes(flush_index: u64, notes: &[Note]) -> Vec<u8> {
+    let notes = notes.iter().flat_map(|note @ (Note::Restored(id) | Note::Evicted(id))| {
+        id.0.into_iter().chain([matches!(note, Note::Restored(_)).into()])
+    });
+    flush_index.to_be_bytes().into_iter().chain(notes).collect()
+}
+
+/// The strongest effect of the later writes on a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LaterWrite {
+    /// A command has deleted the whole key.
+    Deleted,
+    /// A command has overwritten the key, or deleted it under a condition. The log does not show
+    /// whether it has failed, or has used the old value.
+    MaybeDeleted,
+    /// Any other write has named the key.
+    Named,
 }
 
 /// What the log says about the keys that clients have used since a flush.
 #[derive(Debug, Default)]
 pub struct LaterWrites {
-    /// The keys that were overwritten or deleted, sorted. There can be millions.
-    replaced: Vec<KeyId>,
+    /// Sorted once all entries are read. There can be millions.
+    written: Vec<(KeyId, LaterWrite)>,
     growing_right: BTreeSet<KeyId>,
     with_consumers: BTreeSet<KeyId>,
     restored: BTreeSet<KeyId>,
@@ -59,9 +57,8 @@ pub struct LaterWrites {
 }
 
 impl LaterWrites {
-    /// Reads the entries after the flush that follows `past`, as far as the history has them. Removes
-    /// the fields, members and entries that clients have deleted since from `past`.
-    pub fn read(history: &History<'_>, past: &mut PastState) -> Self {
+    /// Reads the requests after the flush that follows `past`, as far as the history has them.
+    pub fn read(history: &History<'_>, past: &PastState) -> Self {
         let gateways = past.machine.gateways();
         let mut gateways: BTreeMap<_, _> = gateways
             .states()
@@ -70,7 +67,8 @@ impl LaterWrites {
             })
             .collect();
         let flush_index = past.position.index + 1;
-        let mut reader = RequestReader::new(&mut past.machine, flush_index);
+        let mut reader = RequestReader { flush_index, ..RequestReader::default() };
+        let mut is_after_flush = false;
         for (index, logged) in (flush_index..).zip(history.entries_after(past.position.index)) {
             if !logged.as_ref().is_ok_and(|it| it.index == index) {
                 reader.writes.first_missing.get_or_insert(index);
@@ -82,23 +80,39 @@ impl LaterWrites {
             for op in ops {
                 let Ok(Op::Proposal(proposal)) = op else { continue };
                 let later = gateways.entry(proposal.node).or_default().add(&proposal);
-                // Any batch can show at which end a list grows.
-                let whole = (proposal.part == BatchPart::Whole).then_some(proposal.bytes);
-                let batch = later.as_deref().or(whole).map(entry::decode_whole_batch);
-                let is_later = later.is_some() && logged.index > flush_index;
-                for request in batch.into_iter().flatten().flatten() {
-                    reader.add_request(&request, is_later && stamp.time <= request.latest);
+                // The past state has the sequence numbers of the flush's whole entry.
+                let is_flush_entry = logged.index == flush_index;
+                let whole = is_flush_entry && proposal.part == BatchPart::Whole;
+                let batch = later.as_deref().or_else(|| whole.then_some(proposal.bytes));
+                for request in batch.map(entry::decode_whole_batch).into_iter().flatten().flatten()
+                {
+                    reader.add_request(&request, stamp);
+                    if is_flush_entry && has_flush_command(&request) {
+                        reader.writes.written.clear();
+                        is_after_flush = true;
+                    }
                 }
             }
+            if !std::mem::replace(&mut is_after_flush, true) {
+                reader.writes.written.clear(); // a script has flushed, somewhere in this entry
+            }
         }
-        let mut writes = reader.writes;
-        let may_be_evicted =
-            |key: &KeyId| !reader.shrunk.contains(key) && !writes.with_consumers.contains(key);
-        writes.replaced.extend(reader.grown.into_iter().filter(may_be_evicted));
-        writes.replaced.sort_unstable();
-        writes.replaced.dedup();
-        writes.replaced.shrink_to_fit();
-        writes
+        reader.writes.sort();
+        reader.writes.written.shrink_to_fit();
+        reader.writes
+    }
+
+    fn sort(&mut self) {
+        self.written.sort_unstable();
+        self.written.dedup_by_key(|(key, _)| *key);
+    }
+
+    fn add(&mut self, key: KeyId, write: LaterWrite) {
+        if self.written.len() == self.written.capacity() {
+            self.sort();
+            self.written.reserve(self.written.len());
+        }
+        self.written.push((key, write));
     }
 
     /// Returns the index of the first later entry that could not be read, if there is one.
@@ -106,20 +120,20 @@ impl LaterWrites {
         self.first_missing
     }
 
-    pub(super) fn is_replaced(&self, key: KeyId) -> bool {
-        self.replaced.binary_search(&key).is_ok()
+    pub(super) fn of_key(&self, key: KeyId) -> Option<LaterWrite> {
+        self.written.binary_search_by_key(&key, |(key, _)| *key).ok().map(|at| self.written[at].1)
     }
 
     pub(super) fn grows_right(&self, key: KeyId) -> bool {
         self.growing_right.contains(&key)
     }
 
-    /// Returns whether a client has popped from the key, has waited for it, or stores jobs in it.
+    /// Returns whether a client has popped from the key, or has waited for it.
     pub(super) fn has_consumers(&self, key: KeyId) -> bool {
         self.with_consumers.contains(&key)
     }
 
-    /// Returns whether an earlier undo of the same flush has restored this queue.
+    /// Returns whether an earlier undo of the same flush has restored this collection.
     pub(super) fn is_restored(&self, key: KeyId) -> bool {
         self.restored.contains(&key)
     }
@@ -162,146 +176,75 @@ impl BatchReader {
     }
 }
 
-struct RequestReader<'a> {
+#[derive(Default)]
+struct RequestReader {
     writes: LaterWrites,
-    past: &'a mut StateMachine,
-    sandbox: LuaSandbox,
     flush_index: u64,
-    /// Whether a key without a TTL may have been evicted. Otherwise the target has each such key,
-    /// unless it has refused the write for lack of memory.
-    evicts_any_key: bool,
-    /// The collections that the current transaction has read. Deleting one of them then takes its
-    /// elements, like a pop, and the client has not received those from before the flush.
-    read_collections: BTreeSet<KeyId>,
     /// The databases that were flushed or swapped since the last load began. The notes of that load
-    /// lag behind its keys, and may name queues that are gone.
+    /// lag behind its keys, and may name collections that are gone.
     emptied: DatabaseSet,
-    /// The hashes and sets that were added to, if they can be evicted.
-    grown: Vec<KeyId>,
-    /// The collections whose last change was a removal, which may be why they are missing.
-    shrunk: BTreeSet<KeyId>,
 }
 
-impl<'a> RequestReader<'a> {
-    fn new(past: &'a mut StateMachine, flush_index: u64) -> Self {
-        let evicts_any_key = (past.settings().all())
-            .any(|(name, value)| name == "maxmemory-policy" && value.starts_with("allkeys"));
-        let (writes, sandbox) = (LaterWrites::default(), LuaSandbox::new());
-        Self {
-            writes,
-            past,
-            sandbox,
-            flush_index,
-            evicts_any_key,
-            read_collections: BTreeSet::new(),
-            emptied: DatabaseSet::default(),
-            grown: Vec::new(),
-            shrunk: BTreeSet::new(),
-        }
-    }
+fn is_in(key: KeyId, databases: DatabaseSet) -> bool {
+    databases.intersects(DatabaseSet::from_iter([key.db()]))
+}
 
-    fn forget_restored(&mut self, databases: DatabaseSet) {
-        self.emptied.add(databases);
-        self.writes.restored.retain(|key| !key.is_in(databases));
-    }
-
-    fn add_request(&mut self, request: &Request<'_>, is_later: bool) {
-        // A request with ONCE may be the retry of a write from before the flush.
-        let may_be_retry = request.once.is_some();
-        self.read_collections.clear();
+impl RequestReader {
+    fn add_request(&mut self, request: &Request<'_>, stamp: Stamp) {
         match &request.body {
-            RequestBody::Command(call) => self.add_call(call, is_later, may_be_retry),
-            RequestBody::Transaction(transaction) => {
-                // A transaction with WATCH may not have run.
-                let has_run = is_later && transaction.watches().next().is_none();
-                transaction.calls().for_each(|call| self.add_call(&call, has_run, may_be_retry));
-                self.writes.with_consumers.extend(hashes_of_jobs(transaction.calls()));
+            _ if stamp.time > request.latest => {}
+            RequestBody::Command(call) => self.add_call(call, stamp, false),
+            RequestBody::Transaction(calls) => {
+                let is_watched = calls.watches().next().is_some();
+                calls.calls().for_each(|it| self.add_call(&it, stamp, is_watched));
             }
             RequestBody::Unblock { .. } | RequestBody::Control(_) => {}
         }
     }
 
-    fn add_call(&mut self, call: &Call<'_>, has_run: bool, may_be_retry: bool) {
+    fn add_call(&mut self, call: &Call<'_>, stamp: Stamp, is_watched: bool) {
         let argv: Vec<_> = call.arguments().collect();
-        let (writes, Ok(spec)) = (&mut self.writes, resolve(&argv)) else { return };
-        let id = |key: &[u8]| KeyId::new(call.db.into(), key);
-        let keys = || spec.keys.extract(&argv).map(id);
-        let is_root = matches!(argv.get(2).copied(), None | Some(b"$" | b"."));
+        let Ok(spec) = resolve(&argv) else { return };
+        let is_conditional = is_watched || matches!(spec.keys, Keys::Fenced { .. });
+        let deletion = if is_conditional { LaterWrite::MaybeDeleted } else { LaterWrite::Deleted };
+        for (at, flags) in spec.keys.with_flags(&argv).into_iter().flatten() {
+            let key = KeyId::new(call.db.into(), argv[at]);
+            let pops = flags.contains(KeyFlags::RW_ACCESS_DELETE)
+                && spec.categories.intersects(Categories::LIST | Categories::SORTED_SET);
+            if pops || spec.flags.contains(Flags::BLOCKING) {
+                self.writes.with_consumers.insert(key);
+            }
+            if flags.contains(KeyFlags::RM) || expires_at_once(spec, &argv, stamp.wall_ms()) {
+                self.writes.add(key, deletion);
+            } else if flags.contains(KeyFlags::OW) {
+                self.writes.add(key, LaterWrite::MaybeDeleted);
+            } else if flags.access().contains(KeyAccess::WRITE) {
+                self.writes.add(key, LaterWrite::Named);
+            }
+        }
         match spec.name {
-            "RPUSH" => writes.growing_right.extend(keys()),
-            "LPOP" | "RPOP" | "LMPOP" | "LMOVE" | "RPOPLPUSH" | "ZPOPMIN" | "ZPOPMAX" | "ZMPOP" => {
-                writes.with_consumers.extend(keys());
-            }
-            _ if spec.flags.contains(Flags::BLOCKING) => writes.with_consumers.extend(keys()),
-            _ if !has_run => {}
-            name if name == "SORT"
-                || spec.categories.intersects(COLLECTIONS) && !spec.handler.is_write() =>
-            {
-                self.read_collections.extend(keys());
-            }
-            "DEL" | "UNLINK" | "GETDEL" => {
-                writes.replaced.extend(keys().filter(|key| !self.read_collections.contains(key)));
-            }
-            "DELEX" if argv.len() == 2 => writes.replaced.extend(keys()),
-            "LREM" if may_be_retry => {}
-            "JSON.DEL" | "JSON.FORGET" if is_root => writes.replaced.extend(keys()),
-            // Only elements that the client has named. A range would also cover jobs that it has
-            // never seen, and the position in a JSON array means nothing in the old document.
-            "HDEL" | "HGETDEL" | "SREM" | "ZREM" | "LREM" | "XDEL" | "XDELEX" | "XACK"
-            | "XACKDEL" => {
-                self.shrunk.extend(keys());
-                self.past.edit_offline(call.db.into(), &argv, &mut self.sandbox);
-            }
-            "HSET" | "HMSET" | "HINCRBY" | "SADD" if self.evicts_any_key && !may_be_retry => {
-                self.shrunk.remove(&id(argv[1]));
-                self.grown.extend(keys());
-            }
-            "LOAD|NOTE" => {
-                let ids = argv[2].strip_prefix(&self.flush_index.to_be_bytes()).unwrap_or_default();
-                let ids = ids.as_chunks().0.iter().copied().map(KeyId);
-                writes.restored.extend(ids.filter(|id| !id.is_in(self.emptied)));
-            }
+            "RPUSH" => drop(self.writes.growing_right.insert(KeyId::new(call.db.into(), argv[1]))),
+            "LOAD|NOTE" => self.add_notes(argv[2]),
             "LOAD|BEGIN" => self.emptied = DatabaseSet::default(),
             "FLUSHALL" | "LOAD|FLUSH" | "SWAPDB" => self.forget_restored(DatabaseSet::ALL),
             "FLUSHDB" => self.forget_restored(DatabaseSet::from_iter([call.db.into()])),
-            name if !may_be_retry && replaces_key(name, &argv, self.evicts_any_key) => {
-                writes.replaced.extend(keys());
-            }
             _ => {}
         }
     }
-}
 
-/// Returns the hashes in which a transaction sets a field that it also adds to a queue. Celery keeps
-/// its unacknowledged jobs in this way.
-fn hashes_of_jobs<'a>(calls: impl Iterator<Item = Call<'a>>) -> impl Iterator<Item = KeyId> {
-    let (mut queued, mut fields) = (BTreeSet::new(), Vec::new());
-    for call in calls {
-        let argv: Vec<_> = call.arguments().collect();
-        match (resolve(&argv).map(|spec| spec.name), &argv[..]) {
-            (Ok("ZADD" | "LPUSH" | "RPUSH"), &[.., element]) => drop(queued.insert(element)),
-            (Ok("HSET"), &[_, key, field, _]) => {
-                fields.push((KeyId::new(call.db.into(), key), field));
+    fn add_notes(&mut self, encoded: &[u8]) {
+        let notes = encoded.strip_prefix(&self.flush_index.to_be_bytes()).unwrap_or_default();
+        for &[ref id @ .., is_restored] in notes.as_chunks::<{ KeyId::BYTES + 1 }>().0 {
+            if is_restored == 0 {
+                self.writes.restored.remove(&KeyId(*id));
+            } else if !is_in(KeyId(*id), self.emptied) {
+                self.writes.restored.insert(KeyId(*id));
             }
-            _ => {}
         }
     }
-    fields.into_iter().filter(move |(_, field)| queued.contains(field)).map(|(key, _)| key)
-}
 
-/// Returns whether the old value of a key that this command writes must stay out, although the
-/// target might accept it. That is so if the new value can expire or be evicted.
-fn replaces_key(name: &str, argv: &[&[u8]], evicts_any_key: bool) -> bool {
-    let needs_key = |option: &&[u8]| {
-        [&b"XX"[..], b"IFEQ", b"IFDEQ"].iter().any(|it| option.eq_ignore_ascii_case(it))
-    };
-    match name {
-        "SET" => !argv[3..].iter().any(needs_key) && (evicts_any_key || argv.len() >= 5),
-        "SETEX" | "PSETEX" => true,
-        "MSET" | "INCR" | "INCRBY" | "GETSET" => evicts_any_key,
-        "JSON.SET" => {
-            evicts_any_key && matches!(argv[2], b"$" | b".") && !argv[4..].iter().any(needs_key)
-        }
-        _ => false,
+    fn forget_restored(&mut self, databases: DatabaseSet) {
+        self.emptied.add(databases);
+        self.writes.restored.retain(|key| !is_in(*key, databases));
     }
 }

@@ -4,15 +4,18 @@
 //!
 //! `files` reads a file once to make a `plan`, which is checked against the `status` of the node. A
 //! thread then reads the source and sends steps through a `feed`. The `copier` turns them into
-//! commands for the `target`, and counts them in a `report`. `past` selects the keys of an undo,
-//! and `shard` those of one shard. The node's side is `core/src/state/load`.
+//! commands for the `target`, whose `account` counts what happens to each key in a `report`. `past`
+//! selects the keys of an undo, and `shard` those of one shard. The node's side is
+//! `core/src/state/load`.
 
+mod account;
 pub mod copier;
 mod error;
 mod eviction;
 mod expiry;
 pub mod feed;
 pub mod files;
+mod key_id;
 mod keys;
 pub mod later_writes;
 pub mod metadata;

@@ -1,24 +1,28 @@
-//! Selects the keys of a past state that `steadfast restore --to` writes. The state is exported to
-//! an RDB file, and loaded like a backup. The node decides whether a key is missing, so a concurrent
-//! write is never overwritten.
+//! Selects the keys of a past state that `steadfast restore --to` and `steadfast undo` write. The
+//! state is exported to an RDB file, and loaded like a backup. The node decides whether a key is
+//! missing, so an undo never overwrites a concurrent write.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::state::load::{KeyUsage, LoadMode, LoadOutcome};
+use steadfast_core::machine::TypeName;
+use steadfast_core::state::Replicated;
+use steadfast_core::state::load::{KeyUsage, LoadMode, large_value_digests};
 
 use super::ImportError;
 use super::copier::Copier;
 use super::feed::{Batches, ImportStep};
-use super::later_writes::{KeyId, LaterWrites};
+use super::key_id::KeyId;
+use super::later_writes::{LaterWrite, LaterWrites};
 use super::metadata::Definition;
-use super::plan::{Pass, Selection};
-use super::report::ImportStats;
+use super::plan::{Everything, Pass, Selection};
+use super::report::{ImportStats, LeftOut};
 use super::status::TargetStatus;
 use crate::redis_format::{RdbEntry, RdbItem};
 
-/// Keeps a restored key older than every later write, however long the restore takes.
+/// Keeps a key that yields older than every later write, however long the restore takes.
 const MARGIN_SECONDS: u64 = 3600;
 
 /// The keys that the operator has chosen.
@@ -37,14 +41,20 @@ impl KeyFilter {
         self.databases.as_ref().is_none_or(|all| all.binary_search(&(db as usize)).is_ok())
     }
 
-    /// Deletes the chosen keys on the target, or only counts them in a dry run. Does not flush,
-    /// which would change the meaning of `before-flush` for another attempt.
+    fn selects(&self, entry: &RdbEntry) -> bool {
+        self.has_database(entry.db)
+            && self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &entry.key))
+    }
+
+    /// Deletes the chosen keys of the target that are not in `spared`, or only counts them in a dry
+    /// run.
     ///
     /// # Errors
     /// The target refuses a command.
     pub async fn delete_keys(
         &self,
         copier: &mut Copier,
+        spared: &PastKeys,
         is_dry_run: bool,
     ) -> Result<(), ImportError> {
         let pattern = self.pattern.as_deref().unwrap_or(b"*");
@@ -60,7 +70,8 @@ impl KeyFilter {
                 let reply = copier
                     .query_ok(&[b"SCAN", &from, b"MATCH", pattern, b"COUNT", b"1000"])
                     .await?;
-                let (next, keys) = parse_scan_reply(&reply).ok_or(ImportError::Protocol)?;
+                let (next, mut keys) = parse_scan_reply(&reply).ok_or(ImportError::Protocol)?;
+                keys.retain(|key| !spared.0.contains(&KeyId::new(db, key)));
                 if !is_dry_run && !keys.is_empty() {
                     let commands = keys.chunks(keys_max).map(|it| [&[&b"UNLINK"[..]], it].concat());
                     let commands: Vec<_> = commands.collect();
@@ -86,72 +97,183 @@ fn parse_scan_reply<'r>(reply: &'r Reply<'static>) -> Option<(&'r [u8], Vec<&'r 
     Some((cursor, keys.collect::<Option<_>>()?))
 }
 
+/// The chosen keys of past states, which a restore does not delete.
+#[derive(Debug, Default)]
+pub struct PastKeys(BTreeSet<KeyId>);
+
+impl PastKeys {
+    /// Adds the keys in `batches` that `filter` selects, unless they have expired at the Unix time
+    /// `now_ms`. A lock is added anyway, because its holder may have extended it.
+    ///
+    /// # Errors
+    /// The source cannot be read.
+    pub async fn add(
+        &mut self,
+        mut batches: Batches,
+        filter: &KeyFilter,
+        now_ms: u64,
+    ) -> Result<(), ImportError> {
+        while let Some(batch) = batches.recv().await {
+            let entries = entries_of(batch?).filter(|entry| filter.selects(entry));
+            let entries =
+                entries.filter(|it| is_lock(it) || it.expires_at.is_none_or(|at| at > now_ms));
+            self.0.extend(entries.map(|entry| KeyId::new(entry.db, &entry.key)));
+        }
+        Ok(())
+    }
+}
+
+/// Returns one entry for each key.
+fn entries_of(batch: Vec<ImportStep>) -> impl Iterator<Item = RdbEntry> {
+    batch.into_iter().filter_map(|step| match step {
+        ImportStep::Item(RdbItem::Key(entry)) if entry.part.is_last() => Some(entry),
+        _ => None,
+    })
+}
+
+/// What happens to the keys that were written after a past state.
+#[derive(Debug)]
+pub enum LaterKeys {
+    /// They get their old values.
+    Replace,
+    /// Those that exist are kept.
+    Keep,
+    /// The rule of an undo (docs/guides/undo.md).
+    Undo {
+        /// The writes since the flush.
+        writes: LaterWrites,
+        /// The glob patterns of the collections that are merged unless they were deleted.
+        merged: Vec<Vec<u8>>,
+    },
+}
+
+/// What a restore needs to know about a past state, besides its RDB file.
+#[derive(Debug)]
+pub struct PastSource {
+    later: LaterKeys,
+    unix_ms: u64,
+    digests: BTreeMap<KeyId, u64>,
+}
+
+impl PastSource {
+    /// Describes `state`, which can then be freed.
+    pub fn new(state: &Replicated, later: LaterKeys) -> Self {
+        let mut digests = BTreeMap::new();
+        large_value_digests(state, &mut |db, key, digest| {
+            digests.insert(KeyId::new(db as u64, key), digest);
+        });
+        Self { later, unix_ms: state.last_stamp().wall_ms(), digests }
+    }
+}
+
 /// Selects keys and index definitions. The target keeps its functions, rules, feeds and users.
 #[derive(Debug)]
 pub struct PastSelection {
     filter: KeyFilter,
-    later: Arc<LaterWrites>,
+    source: Arc<PastSource>,
     protected_patterns: String,
+    /// Whether the target's policy evicts only keys with a TTL.
+    is_volatile: bool,
     now_ms: u64,
-    idle_seconds: u64,
 }
 
 impl PastSelection {
-    /// `past_ms` is the Unix time of the state, and `now_ms` the current one.
+    /// `now_ms` is the current Unix time.
     pub fn new(
         filter: KeyFilter,
-        later: impl Into<Arc<LaterWrites>>,
+        source: Arc<PastSource>,
         target: &TargetStatus,
-        (past_ms, now_ms): (u64, u64),
+        now_ms: u64,
     ) -> Self {
         let protected_patterns = target.text("evict-protect-keys").to_owned();
-        let idle_seconds = now_ms.saturating_sub(past_ms) / 1000;
-        Self { filter, later: later.into(), protected_patterns, now_ms, idle_seconds }
+        let is_volatile = target.text("maxmemory-policy").starts_with("volatile");
+        Self { filter, source, protected_patterns, is_volatile, now_ms }
     }
+
+    /// Returns the pass of a key in an undo, and makes a key that yields the first to be evicted.
+    fn undo_pass(&self, entry: &mut RdbEntry) -> Pass {
+        let mut patterns = self.protected_patterns.split_whitespace();
+        let is_protected =
+            is_lock(entry) || patterns.any(|pattern| glob::matches(pattern.as_bytes(), &entry.key));
+        let is_cached = entry.expires_at.is_some() && !is_protected;
+        let is_string = entry.value_type == Some(TypeName::String);
+        let pass = match (entry.is_queue(), is_cached) {
+            (true, _) if entry.has_consumers => Pass::ConsumedQueues,
+            (true, true) => Pass::ExpiringQueues,
+            (true, false) => Pass::Queues,
+            (false, true) => Pass::Expiring,
+            (false, false) if is_string && !is_protected && !self.is_volatile => Pass::Strings,
+            (false, false) => Pass::Data,
+        };
+        if pass.yields() {
+            // The keys with a TTL go first, because jobs may refer to the others.
+            let idle_seconds = self.now_ms.saturating_sub(self.source.unix_ms) / 1000;
+            let margin = MARGIN_SECONDS * (1 + u64::from(is_cached));
+            entry.usage = Some(KeyUsage::Unused(idle_seconds + margin));
+        }
+        pass
+    }
+}
+
+fn is_lock(entry: &RdbEntry) -> bool {
+    entry.role != 0 && !entry.is_queue()
+}
+
+/// The rule of an undo. Returns how a key is loaded, or counts it in `stats` and returns `None`.
+fn undo_mode(
+    entry: &RdbEntry,
+    writes: &LaterWrites,
+    merged: &[Vec<u8>],
+    stats: &mut ImportStats,
+) -> Option<LoadMode> {
+    let id = KeyId::new(entry.db, &entry.key);
+    let is_hash_or_set = matches!(entry.value_type, Some(TypeName::Hash | TypeName::Set));
+    let is_chosen = (is_hash_or_set || entry.is_queue())
+        && merged.iter().any(|pattern| glob::matches(pattern, &entry.key));
+    let is_merged = entry.is_queue() || is_chosen;
+    match writes.of_key(id) {
+        _ if writes.is_restored(id) => stats.restored_earlier += 1,
+        Some(LaterWrite::Deleted) if is_merged => stats.deleted_later.add(entry.db, &entry.key),
+        Some(LaterWrite::MaybeDeleted) if is_merged && !is_chosen => {
+            stats.leave_out(LeftOut::Unmerged, entry.db, &entry.key);
+        }
+        _ if is_merged => return Some(LoadMode::Merge),
+        Some(LaterWrite::Named | LaterWrite::MaybeDeleted) if is_hash_or_set => {
+            return Some(LoadMode::CompareOnly);
+        }
+        Some(_) => stats.newer.add(entry.db, &entry.key),
+        None if is_hash_or_set => return Some(LoadMode::Compare),
+        None => return Some(LoadMode::Keep),
+    }
+    None
 }
 
 impl Selection for PastSelection {
     fn select_key(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass> {
-        let matches = |pattern: &[u8]| glob::matches(pattern, &entry.key);
-        if !self.filter.has_database(entry.db)
-            || !self.filter.pattern.as_deref().is_none_or(matches)
-        {
+        if !self.filter.selects(entry) {
+            return None;
+        }
+        if entry.expires_at.is_some_and(|at| at <= self.now_ms) {
+            stats.expired_keys += 1;
+            return None;
+        }
+        if is_lock(entry) && !self.filter.restores_locks {
+            stats.skipped_locks += 1;
             return None;
         }
         let id = KeyId::new(entry.db, &entry.key);
-        let skipped = if entry.expires_at.is_some_and(|at| at <= self.now_ms) {
-            &mut stats.expired_keys
-        } else if entry.role != 0 && !entry.is_queue && !self.filter.restores_locks {
-            &mut stats.skipped_locks
-        } else if self.later.is_replaced(id) {
-            if entry.is_queue {
-                stats.record_queue(LoadOutcome::Kept, entry.db, &entry.key);
+        entry.digest = self.source.digests.get(&id).copied().unwrap_or(0);
+        match &self.source.later {
+            LaterKeys::Replace => entry.mode = LoadMode::Replace,
+            LaterKeys::Keep => entry.mode = LoadMode::Keep,
+            LaterKeys::Undo { writes, merged } => {
+                entry.mode = undo_mode(entry, writes, merged, stats)?;
+                entry.grows_right = writes.grows_right(id);
+                entry.has_consumers = writes.has_consumers(id);
+                return Some(self.undo_pass(entry));
             }
-            &mut stats.kept
-        } else if self.later.is_restored(id) {
-            &mut stats.restored_earlier
-        } else {
-            let is_protected =
-                self.protected_patterns.split_whitespace().map(str::as_bytes).any(matches);
-            entry.grows_right = self.later.grows_right(id);
-            entry.has_consumers = self.later.has_consumers(id);
-            // Cache entries are evicted before the keys that jobs may refer to.
-            let is_cached = entry.expires_at.is_some() && !entry.has_consumers;
-            let margin = MARGIN_SECONDS * (1 + u64::from(is_cached));
-            entry.usage = Some(KeyUsage::Unused(self.idle_seconds + margin));
-            return Some(
-                match (entry.is_queue, is_protected || entry.has_consumers, entry.expires_at) {
-                    (true, ..) if entry.has_consumers => Pass::ConsumedQueues,
-                    (true, false, Some(_)) => Pass::ExpiringQueues,
-                    (true, ..) => Pass::Queues,
-                    (false, true, _) => Pass::Protected,
-                    (false, false, None) => Pass::Data,
-                    (false, false, Some(_)) => Pass::Expiring,
-                },
-            );
-        };
-        *skipped += 1;
-        None
+        }
+        Everything.select_key(entry, stats)
     }
 
     fn selects(&self, item: &RdbItem) -> bool {
@@ -169,41 +291,31 @@ impl Selection for PastSelection {
     }
 }
 
-/// Counts what loading the keys in `batches` would do if they all fitted, and changes nothing.
+/// Counts what loading the keys in `batches` would do if they all fitted and no existing key were
+/// equal. Changes nothing.
 ///
 /// # Errors
 /// The source cannot be read, or the target refuses a command.
-pub async fn dry_run(
-    copier: &mut Copier,
-    mut batches: Batches,
-    mode: LoadMode,
-) -> Result<(), ImportError> {
+pub async fn dry_run(copier: &mut Copier, mut batches: Batches) -> Result<(), ImportError> {
     while let Some(batch) = batches.recv().await {
-        let entries = batch?.into_iter().filter_map(|step| match step {
-            ImportStep::Item(RdbItem::Key(entry)) if entry.part.is_last() => Some(entry),
-            _ => None,
-        });
-        for entries in entries.collect::<Vec<_>>().chunk_by(|one, next| one.db == next.db) {
+        for entries in
+            entries_of(batch?).collect::<Vec<_>>().chunk_by(|one, next| one.db == next.db)
+        {
             copier.select(entries[0].db).await?;
-            let commands: Vec<_> = entries.iter().map(|it| vec![&b"PTTL"[..], &it.key]).collect();
+            let commands: Vec<_> = entries.iter().map(|it| vec![&b"EXISTS"[..], &it.key]).collect();
             let (replies, stats) =
                 (copier.target.query(&commands, &mut copier.stats).await?, &mut copier.stats);
             for (entry, reply) in entries.iter().zip(replies) {
-                match (reply, mode) {
+                match (reply, entry.mode) {
                     (Reply::Error(error), _) => {
-                        return Err(ImportError::refused("PTTL".into(), &error));
+                        return Err(ImportError::refused("EXISTS".into(), &error));
                     }
-                    (Reply::Int(-2), _) => stats.keys += 1,
-                    (Reply::Int(ttl), LoadMode::Merge)
-                        if entry.has_consumers
-                            || entry.is_queue && ttl == -1 && entry.expires_at.is_none() =>
-                    {
-                        stats.merged += 1;
+                    (Reply::Int(1), LoadMode::Merge) => stats.merged += 1,
+                    (Reply::Int(1), LoadMode::Keep) => stats.newer.add(entry.db, &entry.key),
+                    (Reply::Int(1), LoadMode::Compare) | (_, LoadMode::CompareOnly) => {
+                        stats.leave_out(LeftOut::Unmerged, entry.db, &entry.key);
                     }
-                    (_, LoadMode::Replace) => {
-                        (stats.keys, stats.kept) = (stats.keys + 1, stats.kept + 1);
-                    }
-                    _ => stats.kept += 1,
+                    _ => stats.keys += 1,
                 }
             }
         }

@@ -6,12 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use steadfast_core::base::xxh3::xxh3_64;
-use steadfast_core::state::load::{LoadMode, SizeEstimator};
+use steadfast_core::state::load::{LoadRoom, SizeEstimator};
 
 use super::ImportError;
 use super::metadata::{Argv, Definition, split_setting};
-use super::report::{ImportStats, describe_key};
+use super::report::ImportStats;
 use super::status::TargetStatus;
 use crate::redis_format::{RdbEntry, RdbItem};
 
@@ -26,17 +25,13 @@ pub enum Pass {
     /// The keys with a very large element, by the class of its size. They are sent while the target
     /// has the most room.
     LargeElements(Reverse<u32>),
-    /// The keys that match `evict-protect-keys`, and the hashes that hold jobs.
-    Protected,
     /// The other keys, if they are not in a later pass.
     Data,
-    /// The keys of `Data` that are not expected to fit.
-    RemainingData,
-    /// The keys with a TTL. If memory is short, these are left out first.
+    /// In an undo, the unprotected strings without a TTL.
+    Strings,
+    /// In an undo, the other unprotected keys with a TTL.
     Expiring,
-    /// The keys of `Expiring` that are not expected to fit.
-    RemainingExpiring,
-    /// The lists, sorted sets and streams with a TTL.
+    /// In an undo, the unprotected lists, sorted sets and streams with a TTL.
     ExpiringQueues,
     /// The other lists, sorted sets and streams. Their jobs may refer to all earlier keys.
     Queues,
@@ -44,9 +39,16 @@ pub enum Pass {
     ConsumedQueues,
 }
 
+impl Pass {
+    /// Returns whether the keys yield to later writes, so that they get only free memory.
+    pub(super) const fn yields(self) -> bool {
+        matches!(self, Self::Strings | Self::Expiring | Self::ExpiringQueues)
+    }
+}
+
 /// Decides which items of a file are loaded.
 pub trait Selection: Send + Sync {
-    /// Returns the pass of a key, or `None` if it is left out. Can count the reason in `stats`, and
+    /// Returns the pass of a key, or `None` if it is skipped. Can count the reason in `stats`, and
     /// change everything about the key except its name and its value.
     fn select_key(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass>;
     /// Returns whether an item that is not a key is loaded.
@@ -68,7 +70,7 @@ pub enum PlanDetail<'a> {
 
 impl Selection for Everything {
     fn select_key(&self, entry: &mut RdbEntry, _: &mut ImportStats) -> Option<Pass> {
-        Some(if entry.is_queue { Pass::Queues } else { Pass::Data })
+        Some(if entry.is_queue() { Pass::Queues } else { Pass::Data })
     }
 
     fn selects(&self, _: &RdbItem) -> bool {
@@ -80,27 +82,25 @@ impl Selection for Everything {
 #[derive(Debug, Clone, Copy, Default)]
 struct PassPlan {
     bytes: u64,
-    /// The bytes by which the target may exceed its limit. If negative, that much must stay free.
-    excess: i64,
-    /// The keys whose hash is above this number are moved to this later pass.
-    remaining: Option<(u64, Pass)>,
+    /// Replaces the room of the whole load.
+    room: Option<LoadRoom>,
 }
 
 /// What a file holds, and how it is loaded.
 pub struct LoadPlan {
     selection: Box<dyn Selection>,
-    mode: LoadMode,
     passes: BTreeMap<Pass, PassPlan>,
-    /// The pass and the bytes of each key that has several parts or a large element, by offset.
-    large_keys: BTreeMap<u64, (Pass, u64)>,
+    /// The pass of each key that has a large element, by offset.
+    large_keys: BTreeMap<u64, Pass>,
     table_bytes: u64,
     largest_element: u64,
     databases: u64,
     source_limit: Option<u64>,
+    has_unfinished_index: bool,
     /// The search indexes that the target has and the file lacks.
     other_indexes: Vec<Argv>,
     settings: BTreeMap<String, String>,
-    /// The keys that were left out or cannot be loaded.
+    /// The keys that were skipped or cannot be loaded.
     found: ImportStats,
 }
 
@@ -117,13 +117,13 @@ impl Planner {
     pub(super) fn new(selection: Box<dyn Selection>, detail: PlanDetail<'_>) -> Self {
         let mut plan = LoadPlan {
             selection,
-            mode: LoadMode::Replace,
             passes: BTreeMap::new(),
             large_keys: BTreeMap::new(),
             table_bytes: 0,
             largest_element: 0,
             databases: 0,
             source_limit: None,
+            has_unfinished_index: false,
             other_indexes: Vec::new(),
             settings: BTreeMap::new(),
             found: ImportStats::default(),
@@ -151,6 +151,7 @@ impl Planner {
         match item {
             RdbItem::Key(entry) => self.add_part(entry),
             RdbItem::DataLimit(bytes) => plan.source_limit = Some(*bytes),
+            RdbItem::UnfinishedIndex => plan.has_unfinished_index = true,
             _ if !plan.selection.selects(item) => {}
             RdbItem::Unsupported { db, key, kind } => {
                 plan.passes.entry(self.current.0).or_default();
@@ -171,7 +172,7 @@ impl Planner {
 
     fn add_part(&mut self, entry: &RdbEntry) {
         let (plan, (pass, bytes)) = (&mut self.plan, &mut self.current);
-        let is_large = entry.decoded_bytes > ELEMENT_BYTES_MAX;
+        let is_large = entry.decoded_bytes > ELEMENT_BYTES_MAX && !pass.yields();
         if is_large {
             // Four classes per power of two.
             let class = (entry.decoded_bytes as u128 >> 10).saturating_pow(4).ilog2();
@@ -182,14 +183,14 @@ impl Planner {
             let value = (&entry.payload[..], entry.part);
             match estimator.key_bytes(entry.db as usize, &entry.header(), value) {
                 Some(part_bytes) => *bytes += part_bytes,
-                None => plan.found.record_invalid(|| describe_key(&entry.key, entry.db)),
+                None => plan.found.record_invalid(entry.db, &entry.key),
             }
         }
         if entry.part.is_last() {
             plan.passes.entry(*pass).or_default().bytes += *bytes;
             plan.databases = plan.databases.max(entry.db.saturating_add(1));
-            if is_large || !entry.part.is_first() {
-                plan.large_keys.insert(entry.offset, self.current);
+            if matches!(pass, Pass::LargeElements(_)) {
+                plan.large_keys.insert(entry.offset, *pass);
             }
         }
     }
@@ -199,7 +200,6 @@ impl Planner {
         if self.plan.passes.is_empty() {
             self.plan.passes.entry(Pass::Data).or_default();
         }
-        self.plan.passes.values_mut().for_each(|pass| pass.excess = i64::MAX);
         self.plan
     }
 }
@@ -210,7 +210,7 @@ fn add_index(estimator: &mut SizeEstimator, args: &[Vec<u8>]) {
 }
 
 impl LoadPlan {
-    /// Returns the keys that the selection has left out, and those that no node can load.
+    /// Returns the keys that the selection has skipped, and those that no node can load.
     pub const fn found(&self) -> &ImportStats {
         &self.found
     }
@@ -265,6 +265,8 @@ impl LoadPlan {
         let plans: Vec<_> = plans.iter().filter(|plan| plan.bytes() > 0).collect();
         let available = match plans[..] {
             _ if keeps_data => target.free_bytes(),
+            // Its keys have fitted, but maybe not with the whole index.
+            [only] if only.is_from_equal_node(target) && only.has_unfinished_index => return Ok(()),
             [only] if only.is_from_equal_node(target) => stored_max,
             _ => target.data_limit(),
         };
@@ -274,76 +276,39 @@ impl LoadPlan {
         let peak = (bytes + table_bytes).max(ELEMENT_COPIES_MIN * largest_element);
         let checks = [(bytes, available), (peak, stored_max)];
         match checks.into_iter().find(|(needed, available)| needed > available) {
-            Some((needed, available)) => Err(ImportError::TooLarge { needed, available }),
+            Some((needed, available)) => {
+                Err(ImportError::TooLarge { needed, available, can_evict: target.evicts() })
+            }
             None => Ok(()),
         }
     }
 
-    /// Makes the load use only the memory that the target has free. The queues are sent last, but
-    /// matter more than cache entries, so the earlier passes leave room for them.
-    ///
-    /// Clients may write into that room meanwhile. The queues then still get it, and the target
-    /// evicts as much as it would have if the load had taken no time.
-    pub fn limit_to_free_memory(&mut self, mode: LoadMode, target: &TargetStatus) {
-        let may_exceed = !target.evicts() && self.is_from_equal_node(target);
-        // The estimate of a large value can be slightly too low.
+    /// Gives each pass its room next to the data of the target. The keys that yield leave the free
+    /// memory that the queues after them need.
+    pub fn assign_rooms(&mut self, target: &TargetStatus) {
+        // Without eviction, the past state may have been above the limit. The estimate of a large
+        // value can also be slightly too low.
         let excess = (self.bytes() + self.bytes() / 256).saturating_sub(target.current_limit());
-        let excess = if may_exceed { excess } else { 0 };
-        let first: u64 = self.passes.range(..Pass::Data).map(|(_, pass)| pass.bytes).sum();
-        let room = target.free_bytes().saturating_add(excess).saturating_sub(first);
-
-        let queues = self.passes.range(Pass::Queues..).map(|(_, pass)| pass.bytes).sum::<u64>();
-        let consumed = self.passes.get(&Pass::ConsumedQueues).map_or(0, |pass| pass.bytes);
-        let long = self.large_keys.values().filter(|(pass, _)| *pass >= Pass::Queues);
-        let short = queues - long.clone().map(|(_, bytes)| bytes).sum::<u64>();
-        let reserved =
-            long.fold(short, |sum, (_, bytes)| if sum + bytes <= room { sum + bytes } else { sum });
-        self.mode = mode;
-        self.split_pass_that_exceeds(room.saturating_sub(reserved));
+        let excess = if !target.evicts() && self.is_from_equal_node(target) { excess } else { 0 };
+        let queues: u64 = self.passes.range(Pass::Queues..).map(|(_, pass)| pass.bytes).sum();
         for (pass, plan) in &mut self.passes {
-            plan.excess = match pass {
-                Pass::Queues | Pass::ConsumedQueues if queues <= room => i64::MAX,
-                Pass::Queues if consumed <= room => excess as i64 - consumed as i64,
-                Pass::LargeElements(_) | Pass::Protected | Pass::Queues | Pass::ConsumedQueues => {
-                    excess as i64
-                }
-                _ => excess as i64 - reserved as i64,
-            };
+            plan.room = Some(match excess as i64 {
+                excess if pass.yields() => LoadRoom::UpTo(excess - queues as i64),
+                0 => LoadRoom::Evict,
+                excess => LoadRoom::UpTo(excess),
+            });
         }
     }
 
-    /// Spreads the keys that fit into `room` over all slots. A file is ordered by slot, and eviction
-    /// samples adjacent keys, so it would find only later writes in the last slots.
-    fn split_pass_that_exceeds(&mut self, mut room: u64) {
-        for (pass, later) in
-            [(Pass::Data, Pass::RemainingData), (Pass::Expiring, Pass::RemainingExpiring)]
-        {
-            let Some(plan) = self.passes.get_mut(&pass) else { continue };
-            // Clients may take a part of the room meanwhile.
-            let expected = room - room / 8;
-            room = room.saturating_sub(plan.bytes);
-            if plan.bytes > expected {
-                plan.remaining = Some((u64::MAX / plan.bytes * expected, later));
-                self.passes.entry(later).or_default();
-            }
-        }
-    }
-
-    /// Returns each pass, with the mode and the excess of its `LOAD KEYS` commands.
-    pub(crate) fn passes(&self) -> impl ExactSizeIterator<Item = (Pass, LoadMode, i64)> {
-        self.passes.iter().map(|(pass, plan)| (*pass, self.mode, plan.excess))
+    /// Returns each pass, with its room if [`Self::assign_rooms`] was called.
+    pub(crate) fn passes(&self) -> impl ExactSizeIterator<Item = (Pass, Option<LoadRoom>)> {
+        self.passes.iter().map(|(pass, plan)| (*pass, plan.room))
     }
 
     /// Returns the pass in which a key is sent. See [`Selection::select_key`].
     pub(super) fn pass_of(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass> {
         let pass = self.selection.select_key(entry, stats)?;
-        let pass = self.large_keys.get(&entry.offset).map_or(pass, |(pass, _)| *pass);
-        let remaining = self.passes.get(&pass).and_then(|it| it.remaining);
-        Some(
-            remaining
-                .filter(|(max, _)| xxh3_64(&entry.key) > *max)
-                .map_or(pass, |(_, later)| later),
-        )
+        Some(self.large_keys.get(&entry.offset).copied().unwrap_or(pass))
     }
 
     pub(super) fn selects(&self, item: &RdbItem) -> bool {

@@ -3,16 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use steadfast_core::state::load::LoadOutcome;
-
-use super::later_writes::KeyId;
 use crate::redis_format::{RdbValueKind, ShardSlots};
 
-/// How many of the keys in a list are named.
-const EXAMPLES_MAX: usize = 3;
+/// How many of the keys in a list are named, and how many of those if they are usually cache
+/// entries.
+pub(super) const NAMES_MAX: usize = 1000;
+const EXAMPLES_MAX: usize = 20;
 
-/// Counts of the data that an import has written and omitted.
+/// Why the target lacks a key of the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LeftOut {
+    /// It is a collection that was written since, and was neither merged nor deleted.
+    Unmerged,
+    /// Eviction cannot make room for it, or it may hold jobs and lacks memory for any reason.
+    NoRoom,
+    /// It may use only free memory, and there was too little.
+    NoFreeMemory,
+    /// The target evicted it before the load had ended.
+    Evicted,
+}
+
+/// Counts of the data that an import has written and omitted. Each key of the source is in one of
+/// the fields up to `left_out`, unless it is unsupported.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // independent facts
 pub struct ImportStats {
     /// Number of keys from RDB files that the target has stored.
     pub keys: u64,
@@ -20,32 +34,32 @@ pub struct ImportStats {
     pub expired_keys: u64,
     /// Number of lock-like keys that were skipped because their holders have lost them.
     pub skipped_locks: u64,
-    /// Number of keys for which the target keeps what was written later.
-    pub kept: u64,
-    /// Number of queues that were merged with an existing one.
+    /// Number of keys that the target already had, with the same value and expiry time.
+    pub equal: u64,
+    /// The keys that stay as later writes have left them.
+    pub newer: KeyList,
+    /// The collections that a later command has deleted.
+    pub deleted_later: KeyList,
+    /// Number of collections that were merged with an existing one.
     pub merged: u64,
-    /// Number of queues that were skipped because an earlier undo has restored them.
+    /// Number of collections that were skipped because an earlier undo has restored them.
     pub restored_earlier: u64,
-    /// The queues among `kept` in an undo.
-    pub unmerged_queues: KeyList,
-    /// In an undo, the queues that the target has confirmed and that no `LOAD NOTE` names yet.
-    pub(super) unrecorded_queues: Option<Vec<KeyId>>,
-    /// Number of existing keys that were deleted one by one.
+    /// The keys that the target lacks.
+    pub left_out: BTreeMap<LeftOut, KeyList>,
+    /// Number of the target's keys that were deleted because the source lacks them.
     pub deleted: u64,
-    /// The keys that did not fit into the target's memory, apart from `unfitting_queues`.
-    pub unfitting_keys: KeyList,
-    /// The lists, sorted sets and streams that did not fit, as far as they were sent separately.
-    pub unfitting_queues: KeyList,
     /// Number of function libraries imported from RDB files.
     pub libraries: u64,
     /// Number of replayed commands.
     pub commands: u64,
     /// Whether the load has begun, so that the target may have changed.
     pub has_started: bool,
-    /// Number of keys that the target evicted during the import.
-    pub evicted: u64,
-    /// The bytes of the evicted keys. Only the first start knows them.
-    pub(crate) evicted_bytes: u64,
+    /// Number of the target's own keys that it evicted during the load.
+    pub evicted_others: u64,
+    /// Whether the source was still building a search index.
+    pub has_unfinished_index: bool,
+    /// Whether the source had a password that is not in the file, and the target has none.
+    pub lacks_password: bool,
     /// Number of users in a backup that were ignored.
     pub ignored_users: u64,
     /// Number of users in a backup that were sent to the target.
@@ -69,26 +83,29 @@ pub struct ImportStats {
 pub struct KeyList {
     /// The number of keys.
     pub count: u64,
-    /// Each key as `NAME in database N`.
-    pub examples: Vec<String>,
+    /// The database and the escaped name of the first keys.
+    pub names: Vec<(u64, String)>,
 }
 
 impl KeyList {
-    fn add(&mut self, name: impl FnOnce() -> String) {
+    pub(super) fn add(&mut self, db: u64, key: &[u8]) {
         self.count += 1;
-        self.examples.extend((self.examples.len() < EXAMPLES_MAX).then(name));
+        self.names.extend((self.names.len() < NAMES_MAX).then(|| (db, display_key(key))));
     }
 
     fn extend(&mut self, other: &Self) {
         self.count += other.count;
-        self.examples.extend_from_slice(&other.examples);
-        self.examples.truncate(EXAMPLES_MAX);
+        self.names.extend(other.names.iter().take(NAMES_MAX - self.names.len()).cloned());
     }
 
-    /// Returns the count with `noun` and the examples, or `None` if the list is empty.
-    pub fn describe(&self, noun: &str) -> Option<String> {
-        let examples = self.examples.join("`, `");
-        (self.count > 0).then(|| format!("{} (such as `{examples}`)", counted(self.count, noun)))
+    /// Lists up to `count_max` names.
+    fn describe(&self, count_max: usize) -> String {
+        let names = self.names.iter().take(count_max).map(|(db, name)| match db {
+            0 => format!("`{name}`"),
+            _ => format!("`{name}` in database {db}"),
+        });
+        let more = self.count - names.len() as u64;
+        names.chain((more > 0).then(|| format!("and {more} more"))).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -98,41 +115,41 @@ pub fn counted(count: u64, noun: &str) -> String {
 }
 
 impl ImportStats {
-    pub(super) fn record_outcome(
-        &mut self,
-        outcome: LoadOutcome,
-        is_queue: bool,
-        name: impl FnOnce() -> String,
-    ) {
-        match outcome {
-            LoadOutcome::Stored => self.keys += 1,
-            LoadOutcome::Merged => self.merged += 1,
-            LoadOutcome::Kept => self.kept += 1,
-            LoadOutcome::Expired => self.expired_keys += 1,
-            LoadOutcome::Invalid => self.record_invalid(name),
-            LoadOutcome::NoRoom if is_queue => self.unfitting_queues.add(name),
-            LoadOutcome::NoRoom => self.unfitting_keys.add(name),
-        }
+    pub(super) fn leave_out(&mut self, reason: LeftOut, db: u64, key: &[u8]) {
+        self.left_out.entry(reason).or_default().add(db, key);
     }
 
-    /// Records what has happened to a queue in an undo.
-    pub(super) fn record_queue(&mut self, outcome: LoadOutcome, db: u64, key: &[u8]) {
-        match outcome {
-            LoadOutcome::Kept => self.unmerged_queues.add(|| describe_key(key, db)),
-            LoadOutcome::Stored | LoadOutcome::Merged => {
-                self.unrecorded_queues.get_or_insert_default().push(KeyId::new(db, key));
-            }
-            LoadOutcome::Expired | LoadOutcome::NoRoom | LoadOutcome::Invalid => {}
-        }
+    /// Returns the number of supported keys that the target lacks.
+    pub fn left_out_count(&self) -> u64 {
+        self.left_out.values().map(|keys| keys.count).sum()
     }
 
-    /// Adds the keys that a plan has left out on purpose.
+    /// Returns a line with names for each kind of key that was not loaded.
+    pub fn name_keys(&self) -> impl Iterator<Item = String> {
+        let kept = [
+            (&self.newer, "not restored, named by a later write", EXAMPLES_MAX),
+            (&self.deleted_later, "not restored, deleted since", NAMES_MAX),
+        ];
+        let left_out = self.left_out.iter().map(|(reason, keys)| match reason {
+            LeftOut::Unmerged => (keys, "left out, written since and not merged", NAMES_MAX),
+            LeftOut::NoRoom => (keys, "left out, no room", NAMES_MAX),
+            LeftOut::NoFreeMemory => (keys, "left out, no free memory", EXAMPLES_MAX),
+            LeftOut::Evicted => (keys, "left out, evicted", EXAMPLES_MAX),
+        });
+        let lists = kept.into_iter().chain(left_out).filter(|(keys, ..)| keys.count > 0);
+        lists.map(|(keys, label, count_max)| format!("{label}: {}", keys.describe(count_max)))
+    }
+
+    /// Adds the keys that a plan has skipped.
     pub fn add_skipped(&mut self, planned: &Self) {
         self.expired_keys += planned.expired_keys;
         self.skipped_locks += planned.skipped_locks;
-        self.kept += planned.kept;
+        self.newer.extend(&planned.newer);
         self.restored_earlier += planned.restored_earlier;
-        self.unmerged_queues.extend(&planned.unmerged_queues);
+        self.deleted_later.extend(&planned.deleted_later);
+        for (reason, keys) in &planned.left_out {
+            self.left_out.entry(*reason).or_default().extend(keys);
+        }
     }
 
     /// Adds the counts of the same load on another shard.
@@ -141,13 +158,13 @@ impl ImportStats {
         self.keys += other.keys;
         self.merged += other.merged;
         self.deleted += other.deleted;
-        self.unfitting_keys.extend(&other.unfitting_keys);
-        self.unfitting_queues.extend(&other.unfitting_queues);
+        self.equal += other.equal;
         self.libraries = self.libraries.max(other.libraries); // each shard gets a copy
         self.commands += other.commands;
         self.has_started |= other.has_started;
-        self.evicted += other.evicted;
-        self.evicted_bytes += other.evicted_bytes;
+        self.evicted_others += other.evicted_others;
+        self.has_unfinished_index |= other.has_unfinished_index;
+        self.lacks_password |= other.lacks_password;
         self.ignored_users += other.ignored_users;
         self.restored_users += other.restored_users;
         self.other_settings.extend_from_slice(&other.other_settings);
@@ -162,12 +179,14 @@ impl ImportStats {
     }
 
     /// Returns the name of a key that did not fit, if there is one.
-    pub fn first_unfitting(&self) -> Option<&String> {
-        self.unfitting_keys.examples.iter().chain(&self.unfitting_queues.examples).next()
+    pub(super) fn first_unfitting(&self) -> Option<String> {
+        let (_, keys) = self.left_out.range(LeftOut::NoRoom..=LeftOut::NoFreeMemory).next()?;
+        keys.names.first().map(|(db, name)| format!("{name} in database {db}"))
     }
 
-    pub(super) fn record_invalid(&mut self, name: impl FnOnce() -> String) {
-        self.record_omitted("values that are malformed or larger than 512 MB".to_owned(), &name());
+    pub(super) fn record_invalid(&mut self, db: u64, key: &[u8]) {
+        let description = "values that are malformed or larger than 512 MB";
+        self.record_omitted(description.to_owned(), &describe_key(key, db));
     }
 
     pub(super) fn record_unsupported(&mut self, db: u64, key: &[u8], kind: &RdbValueKind) {
@@ -183,7 +202,7 @@ impl ImportStats {
         self.omitted.entry(description).or_insert_with(|| (0, example.to_owned())).0 += 1;
     }
 
-    /// Returns whether the import omitted nothing.
+    /// Returns whether the target supports everything in the source.
     pub fn is_complete(&self) -> bool {
         self.omitted.is_empty()
     }
@@ -215,7 +234,7 @@ impl fmt::Display for ImportStats {
 
 /// Escapes and truncates a key for use in a message.
 pub(super) fn display_key(key: &[u8]) -> String {
-    const BYTES_MAX: usize = 60;
+    const BYTES_MAX: usize = 200;
     let shown = key.get(..BYTES_MAX).unwrap_or(key).escape_ascii().to_string();
     if key.len() > BYTES_MAX { format!("{shown}...") } else { shown }
 }

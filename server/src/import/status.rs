@@ -30,7 +30,7 @@ impl TargetStatus {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    fn number(&self, name: &str) -> u64 {
+    pub(super) fn number(&self, name: &str) -> u64 {
         self.text(name).parse().unwrap_or(u64::MAX)
     }
 
@@ -69,7 +69,13 @@ impl TargetStatus {
         self.number("databases")
     }
 
-    pub(super) fn evicts(&self) -> bool {
+    /// Returns whether the target has no users, and has never had a key.
+    pub fn is_new(&self) -> bool {
+        self.text("has-had-keys") == "no" && self.text("has-users") == "no"
+    }
+
+    /// Returns whether the target's policy allows eviction.
+    pub fn evicts(&self) -> bool {
         self.text("maxmemory-policy") != "noeviction"
     }
 
@@ -87,13 +93,6 @@ impl TargetStatus {
     pub(super) fn data_limit(&self) -> u64 {
         let maxmemory = Some(self.number("maxmemory")).filter(|bytes| *bytes > 0);
         maxmemory.unwrap_or(u64::MAX).min(self.number("capacity"))
-    }
-
-    /// Returns how much memory to keep free in each further attempt of an import that has run out
-    /// of it. There is none if the target cannot evict.
-    pub(crate) fn eviction_margins(&self) -> impl Iterator<Item = u64> + use<> {
-        let capacity = Some(self.number("capacity")).filter(|it| *it < u64::MAX && self.evicts());
-        capacity.into_iter().flat_map(|capacity| [capacity / 2, capacity])
     }
 
     /// Returns the most that the smallest node stores, even for a moment.

@@ -2,15 +2,20 @@
 //! flight. Reads and writes are interleaved so that neither side blocks the other.
 
 use std::collections::VecDeque;
+use std::future::pending;
 use std::io;
+use std::time::Duration;
 
 use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Stream;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::time::{Instant, sleep_until};
 
 use super::ImportError;
-use super::keys::{LoadCommand, OutcomeCounter};
+use super::account::Account;
+use super::eviction::Effect;
+use super::keys::LoadCommand;
 use super::report::{ImportStats, display_key};
 use crate::resp::{encode_command, read_reply};
 
@@ -42,8 +47,9 @@ const CONTAINERS: [&[u8]; 2] = [b"ACL", b"LOAD"];
 /// How a reply is handled.
 #[derive(Debug)]
 enum ReplyHandling {
-    /// Only check for an error. Holds the command's name and key for the error message.
-    CheckError(String),
+    /// Only check for an error. Holds the command's name and key for the error message, and
+    /// the effects of a replayed request.
+    CheckError(String, Vec<Effect>),
     /// Return the reply to the caller.
     Collect,
     /// Count what has happened to the keys of this command.
@@ -69,13 +75,16 @@ pub struct Target {
     pending: VecDeque<PendingReply>,
     in_flight_bytes: usize,
     replies: Vec<Reply<'static>>,
-    counter: OutcomeCounter,
+    pub(super) account: Account,
+    /// How long the node may stay silent while a reply is outstanding, and since when it has been.
+    timeout: Option<Duration>,
+    silent_since: Instant,
     /// The offset in the source stream up to which all commands have received replies.
     pub confirmed_offset: u64,
 }
 
 impl Target {
-    pub(super) fn new(stream: Box<dyn Stream>) -> Self {
+    pub(super) fn new(stream: Box<dyn Stream>, timeout: Option<Duration>) -> Self {
         let (reader, writer) = split(stream);
         Self {
             reader,
@@ -87,7 +96,9 @@ impl Target {
             pending: VecDeque::new(),
             in_flight_bytes: 0,
             replies: Vec::new(),
-            counter: OutcomeCounter::default(),
+            account: Account::default(),
+            timeout,
+            silent_since: Instant::now(),
             confirmed_offset: 0,
         }
     }
@@ -95,12 +106,6 @@ impl Target {
     /// Returns whether any replies are outstanding.
     pub fn has_pending_replies(&self) -> bool {
         !self.pending.is_empty()
-    }
-
-    /// Ignores the replies to the commands that were sent so far.
-    pub(super) fn discard_replies(&mut self) {
-        self.pending.iter_mut().for_each(|it| it.handling = ReplyHandling::Collect);
-        self.counter = OutcomeCounter::default();
     }
 
     /// Records that the source stream has been sent up to this offset.
@@ -119,22 +124,27 @@ impl Target {
     }
 
     fn await_reply(&mut self, bytes: usize, handling: ReplyHandling) {
+        if self.pending.is_empty() {
+            self.silent_since = Instant::now();
+        }
         self.in_flight_bytes += bytes;
         let source_offset =
             self.pending.back().map_or(self.confirmed_offset, |last| last.source_offset);
         self.pending.push_back(PendingReply { bytes, handling, source_offset });
     }
 
-    /// Sends a command whose reply is checked only for an error.
+    /// Sends a command whose reply is checked only for an error. `effects` are those of the
+    /// source's commands that it runs.
     pub(super) async fn send(
         &mut self,
         args: &[&[u8]],
+        effects: Vec<Effect>,
         stats: &mut ImportStats,
     ) -> Result<(), ImportError> {
         let named = if CONTAINERS.contains(&args[0]) { 3 } else { 2 };
         let named: Vec<String> = args.iter().take(named).map(|arg| display_key(arg)).collect();
         let bytes = self.encode(args);
-        self.await_reply(bytes, ReplyHandling::CheckError(named.join(" ")));
+        self.await_reply(bytes, ReplyHandling::CheckError(named.join(" "), effects));
         self.limit_output(stats).await
     }
 
@@ -144,7 +154,7 @@ impl Target {
         command: LoadCommand,
         stats: &mut ImportStats,
     ) -> Result<(), ImportError> {
-        let bytes = self.encode(&command.argv());
+        let bytes = self.encode(&command.argv()).max(command.decoded_bytes);
         self.await_reply(bytes, ReplyHandling::CountKeys(command));
         self.limit_output(stats).await
     }
@@ -186,6 +196,12 @@ impl Target {
         let has_output = self.sent < self.output.len();
         let rest = &self.output[self.sent..];
         self.input.reserve(INPUT_BYTES);
+        let (timeout, since) = (self.timeout, self.silent_since);
+        let timed_out = async {
+            let Some(timeout) = timeout else { return pending().await };
+            sleep_until(since + timeout).await;
+            ImportError::NoReply(timeout)
+        };
         tokio::select! {
             biased; // read first, because replies free up capacity
             read = self.reader.read_buf(&mut self.input) => {
@@ -204,7 +220,9 @@ impl Target {
                     self.sent = 0;
                 }
             }
+            error = timed_out => return Err(error),
         }
+        self.silent_since = Instant::now();
         Ok(())
     }
 
@@ -215,6 +233,10 @@ impl Target {
                 read_reply(&self.input[consumed..]).map_err(|_| ImportError::Protocol)?
         {
             consumed += length;
+            if let Reply::Push(message) = &reply {
+                result = self.account.count_eviction(message, stats);
+                continue;
+            }
             let PendingReply { bytes, handling, source_offset } =
                 self.pending.pop_front().ok_or(ImportError::Protocol)?;
             self.in_flight_bytes -= bytes;
@@ -222,10 +244,13 @@ impl Target {
             match handling {
                 ReplyHandling::Collect => self.replies.push(reply),
                 ReplyHandling::CountKeys(command) => {
-                    result = self.counter.count(&command, &reply, stats);
+                    result = self.account.count_reply(&command, &reply, stats);
                 }
-                ReplyHandling::CheckError(name) => {
-                    if let Some(error) = first_error(&reply) {
+                ReplyHandling::CheckError(name, effects) => {
+                    // A command such as LSET fails if its key was evicted.
+                    let is_intact = self.account.follow(effects);
+                    if let Some(error) = first_error(&reply).filter(|it| is_intact || is_fatal(it))
+                    {
                         result = handle_error(&name, error, stats);
                     }
                 }
@@ -250,13 +275,17 @@ fn first_error<'r>(reply: &'r Reply<'_>) -> Option<&'r ReplyError> {
     }
 }
 
+fn is_fatal(error: &ReplyError) -> bool {
+    error.code().is_some_and(|code| FATAL_ERRORS.contains(&code))
+}
+
 /// Fails if the import cannot go on after this error, and otherwise counts the command as omitted.
 pub(super) fn handle_error(
     name: &str,
     error: &ReplyError,
     stats: &mut ImportStats,
 ) -> Result<(), ImportError> {
-    if error.code().is_some_and(|code| FATAL_ERRORS.contains(&code)) {
+    if is_fatal(error) {
         return Err(ImportError::refused(format!("`{name}`"), error));
     }
     // The error for a disabled command repeats its arguments, which may be password hashes.

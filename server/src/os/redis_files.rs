@@ -10,7 +10,7 @@ use crate::import::ImportError;
 use crate::import::feed::{Batches, Feed, FeedError};
 use crate::import::files::FileReader;
 use crate::import::plan::{LoadPlan, PlanDetail, Selection};
-use crate::redis_format::{ReadError, RedisFiles, ShardSlots, shard_of};
+use crate::redis_format::{ReadError, RedisFiles, ShardSlots, cluster_of, shard_of};
 
 /// Runs `work` on a new thread, and returns the batches that it produces.
 ///
@@ -77,6 +77,12 @@ impl OpenFiles {
     pub fn shard(&self) -> Option<ShardSlots> {
         self.bytes(None)?;
         self.with_reader(&|_| (), |reader| shard_of((reader.open)(0).ok()?))
+    }
+
+    /// Returns the ID of the cluster that has written the files, if any. Does not read a pipe.
+    pub fn cluster_id(&self) -> Option<u128> {
+        self.bytes(None)?;
+        self.with_reader(&|_| (), |reader| cluster_of((reader.open)(0).ok()?))
     }
 
     /// Returns about how many bytes are read to make a plan, or to carry out `plan`. Returns `None`

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use steadfast_core::base::number::parse_int;
-use steadfast_core::rdb::{ValuePart, is_queue_type};
-use steadfast_core::state::load::{KeyHeader, KeyUsage};
+use steadfast_core::machine::TypeName;
+use steadfast_core::rdb::{ValuePart, value_type};
+use steadfast_core::state::load::{KeyHeader, KeyUsage, LoadMode};
 
 use super::convert::{ConvertedValue, read_value};
 use super::input::{InputReader, ReadError};
@@ -24,6 +25,10 @@ pub(super) const SAVE_MARKER: &str = "steadfast-save";
 pub(super) const CLUSTER: &str = "steadfast-cluster";
 /// The auxiliary field that holds the limit on the data of the node that wrote the file, in bytes.
 pub(super) const DATA_LIMIT: &str = "steadfast-data-limit";
+/// The auxiliary field that is present if a search index had yet to add some of the keys.
+pub(super) const UNFINISHED_INDEX: &str = "steadfast-unfinished-index";
+/// The auxiliary field that is present if a backup leaves out the password of the `default` user.
+pub(super) const OMITTED_PASSWORD: &str = "steadfast-omitted-password";
 /// The auxiliary field with the name and the slots of the shard that wrote the file.
 pub(super) const SHARD: &str = "steadfast-shard";
 /// The auxiliary field that precedes a lock-like key or a queue. Its value is one byte, the role of
@@ -65,8 +70,12 @@ pub struct RdbEntry {
     pub usage: Option<KeyUsage>,
     /// The byte that marks a lock-like key or a queue, or 0 for any other key.
     pub role: u8,
-    /// Whether the value is a list, a sorted set or a stream.
-    pub is_queue: bool,
+    /// The type of the value, if it is known.
+    pub value_type: Option<TypeName>,
+    /// What a load does if the key exists.
+    pub mode: LoadMode,
+    /// See [`KeyHeader::digest`].
+    pub digest: u64,
     /// Whether clients push to the right end of this list. Only an undo knows that.
     pub grows_right: bool,
     /// Whether clients take jobs from this key. Only an undo knows that.
@@ -82,10 +91,24 @@ pub struct RdbEntry {
 }
 
 impl RdbEntry {
+    /// Returns whether the value is a list, a sorted set or a stream.
+    pub fn is_queue(&self) -> bool {
+        self.value_type.is_some_and(TypeName::is_queue)
+    }
+
     /// Returns what a node needs to know about the key.
     pub fn header(&self) -> KeyHeader<'_> {
-        let Self { expires_at, usage, role, grows_right, has_consumers, .. } = *self;
-        KeyHeader { key: &self.key, expires_at, usage, role, grows_right, has_consumers }
+        let Self { expires_at, usage, role, mode, digest, grows_right, has_consumers, .. } = *self;
+        KeyHeader {
+            key: &self.key,
+            expires_at,
+            usage,
+            role,
+            mode,
+            digest,
+            grows_right,
+            has_consumers,
+        }
     }
 }
 
@@ -114,6 +137,10 @@ pub enum RdbItem {
     FencingToken(Vec<u8>),
     /// The limit on the data of the node that wrote the file, in bytes.
     DataLimit(u64),
+    /// A search index was being built, so the data can need more memory than it had.
+    UnfinishedIndex,
+    /// The node had a password, which is not in its backup.
+    OmittedPassword,
     /// The shard that wrote the file. The file has only the keys of its slots.
     Shard(Box<ShardSlots>),
     /// A replicated setting from a backup: its name, a space and its value.
@@ -241,7 +268,11 @@ impl<'a, R: Read> RdbReader<'a, R> {
                     let mut entry = std::mem::take(&mut next);
                     (entry.db, entry.key) = (self.db, self.text()?);
                     entry.offset = self.input.offset();
-                    entry.is_queue = is_queue_type(kind) || matches!(kind, 26 | 27);
+                    entry.value_type = if matches!(kind, 26 | 27) {
+                        Some(TypeName::Stream)
+                    } else {
+                        value_type(kind)
+                    };
                     if select(&mut entry) {
                         self.value(kind, entry, on_item)?;
                     } else if read_value(ValueWalker::new(self.input, None), (kind, self.version))?
@@ -271,6 +302,8 @@ impl<'a, R: Read> RdbReader<'a, R> {
             Ok(DATA_LIMIT) => {
                 parse_int(&self.text()?).map(i64::unsigned_abs).map(RdbItem::DataLimit)
             }
+            Ok(UNFINISHED_INDEX) => self.text().map(|_| Some(RdbItem::UnfinishedIndex))?,
+            Ok(OMITTED_PASSWORD) => self.text().map(|_| Some(RdbItem::OmittedPassword))?,
             Ok(ROLE) => {
                 next_key.role = self.text()?.first().copied().unwrap_or(0);
                 None

@@ -1,6 +1,7 @@
 //! Writes RDB files that Redis can load. Values use their DUMP encoding, so there is only one
 //! serializer for them.
 
+use steadfast_core::acl::Users;
 use steadfast_core::base::quoting::quoted;
 
 use steadfast_core::machine::StateMachine;
@@ -8,7 +9,10 @@ use steadfast_core::rdb::{crc64, put_length};
 use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
-use super::rdb::{CLUSTER, DATA_LIMIT, FENCING_TOKEN, ROLE, SAVE_MARKER, SHARD, opcode};
+use super::rdb::{
+    CLUSTER, DATA_LIMIT, FENCING_TOKEN, OMITTED_PASSWORD, ROLE, SAVE_MARKER, SHARD,
+    UNFINISHED_INDEX, opcode,
+};
 use super::shard::ShardSlots;
 
 /// The RDB version of Redis 7.0. Hashes with field TTLs need the version of Redis 7.4.
@@ -99,6 +103,9 @@ impl RdbWriter {
         if let Some(bytes) = state.configured_limit() {
             file.aux_field(DATA_LIMIT, bytes.to_string().as_bytes(), out);
         }
+        if state.has_unfinished_index() {
+            file.aux_field(UNFINISHED_INDEX, b"yes", out);
+        }
         for (db, command) in state.definitions() {
             let mut line = vec![db.to_string().into_bytes()];
             line.extend(command.iter().map(|arg| quoted(arg)));
@@ -115,6 +122,9 @@ impl RdbWriter {
         // As in Redis, a password that was set only with `requirepass` is not copied to another
         // server along with the data.
         let has_users = !state.users().have_only_requirepass();
+        if !has_users && *state.users() != Users::default() {
+            self.aux_field(OMITTED_PASSWORD, b"yes", out);
+        }
         for (name, user) in state.users().iter().filter(|_| has_users) {
             self.aux_field("steadfast-user", &acl_line(name, &user.rules()), out);
         }

@@ -21,7 +21,7 @@ use steadfast_core::state::{Replicated, State};
 use steadfast_core::txn::{Handler, Sandbox};
 use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::{
-    Checkpoint, CommittedEntry, DigestError, LogDigests, is_checkpoint,
+    Checkpoint, CommittedEntry, DatabaseSet, DigestError, LogDigests, is_checkpoint,
 };
 
 use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup, report_lost_reply};
@@ -31,10 +31,11 @@ use super::writes::AwaitedReplies;
 use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
-use crate::config::limits::OutputLimits;
+use crate::config::limits::{OutputLimit, OutputLimits};
 use crate::env::Env;
 use crate::lifecycle::FatalError;
 use crate::ports::Observer;
+use crate::resp::Protocol;
 use crate::shard::Links;
 use crate::stats::events::Event;
 use crate::stats::{Activity, Counter, Counters, EXEC, FinishedCommand, RunningCommand};
@@ -171,9 +172,28 @@ impl Replica {
         }
         let ClientSink { denials, users, .. } = sink;
         self.report_cancellation(was_on_hold);
-        self.raft.report_digests(checkpoints, flushes);
+        self.record_digests(checkpoints, flushes);
         self.record_replay_cost(entries, work);
         Ok((denials, users))
+    }
+
+    fn record_digests(&mut self, states: Vec<Checkpoint>, flushes: Vec<(Checkpoint, DatabaseSet)>) {
+        if !flushes.is_empty() {
+            self.last_flush_ms = self.machine.last_stamp().wall_ms();
+        }
+        self.raft.report_digests(states, flushes);
+    }
+
+    /// Returns whether a flush of `db` may still be in the history of this node, or of another node
+    /// with the same settings.
+    pub(crate) fn may_undo_flush(&self, env: &Env, db: usize) -> bool {
+        if !self.machine.was_flushed(db) {
+            return false;
+        }
+        let limits = env.config().history_limits();
+        let age = Duration::from_millis(env.wall_ms().saturating_sub(self.last_flush_ms));
+        limits.is_enabled()
+            && (age <= limits.retention || self.status().history_oldest_ms() <= self.last_flush_ms)
     }
 
     /// Returns the monotonic time, and tells the observer how it relates to log time.
@@ -563,6 +583,16 @@ impl Sink for ClientSink<'_, '_> {
 
     fn may_run_local_script(&self, client: u64) -> bool {
         self.cx.clients.get(client).is_some_and(|client| !client.has_suspended_scripts())
+    }
+
+    fn evicted_during_load(&mut self, loader: Subscriber, db: usize, key: &[u8]) {
+        let client = self.cx.clients.get(loader.client).filter(|it| it.may_run_load());
+        if let Some(client) = client.filter(|_| loader.node == self.origin.node) {
+            // Only RESP3 tells a message from a reply, and the tools read it on any connection.
+            let message = Reply::Push(vec![Reply::Int(db as i64), Reply::bulk(key)]);
+            let mut replies = client.replies.borrow_mut();
+            replies.push(Protocol::Resp3, &message, OutputLimit::default(), self.now);
+        }
     }
 
     fn acl_file_loaded(&mut self) {

@@ -114,7 +114,6 @@ impl Replica {
     fn may_ask_for_room(&self, front: &Frontend) -> bool {
         self.may_send_proposals(front)
             && (!front.lifecycle.is_closing() || self.proposals.has_waiting())
-            && !front.lifecycle.is_importing()
             && !self.status().lacks_disk_space()
             && self.check_health().is_ok()
     }

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::machine::control::Control;
@@ -58,11 +59,7 @@ impl Evictor {
         else {
             return false;
         };
-        // The import at the first start evicts by itself (`import/eviction.rs`).
-        if front.lifecycle.is_importing() {
-            return false;
-        }
-        // A load leaves out the keys that do not fit, so nothing may be evicted ahead of it.
+        // A load skips some of the keys that it sends, so nothing may be evicted ahead of it.
         let small_bytes = match replica.machine.load_phase() {
             Some(LoadPhase::Running(_)) => 0,
             _ => replica.proposals.small_bytes() as u64,
@@ -72,8 +69,9 @@ impl Evictor {
         let (machine, is_leader) = (&replica.machine, replica.status().role() == Role::Leader);
         let excess = (machine.used_bytes() + small_bytes + large_bytes).saturating_sub(limit);
         let shortfall = machine.room_shortfall();
+        let is_retained = || machine.retains_excess() && !is_injected(Canary::BackupExcessEvicted);
         // If this node is unhealthy, the others may have enough memory.
-        if excess == 0 && shortfall == 0 || replica.check_health().is_err() {
+        if (excess == 0 || is_retained()) && shortfall == 0 || replica.check_health().is_err() {
             return false;
         }
         // Clients can write faster than the leader evicts. Writes stop at half of the slack or the

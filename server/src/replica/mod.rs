@@ -106,6 +106,8 @@ pub(crate) struct Replica {
     transactions: Vec<AppliedTransaction>,
     /// The requests that the state machine has refused because of their slot, each with that slot.
     refused: Vec<(ReplyTo, u16)>,
+    /// No flush was applied after this Unix time in milliseconds.
+    last_flush_ms: u64,
     /// Notified when deleted values remain to be freed.
     has_garbage: Rc<Notify>,
 }
@@ -138,6 +140,7 @@ impl Replica {
             snapshots: Snapshots::default(),
             transactions: Vec::new(),
             refused: Vec::new(),
+            last_flush_ms: 0,
             has_garbage: Rc::default(),
         }
     }

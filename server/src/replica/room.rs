@@ -6,7 +6,7 @@
 //! Meanwhile the request waits, first in its socket and then at the head of the proposal queue.
 
 use steadfast_core::base::canary::{Canary, is_injected};
-use steadfast_core::entry;
+use steadfast_core::entry::{self, RequestBody};
 use steadfast_core::machine::RequestMemory;
 use steadfast_core::state::Replicated;
 
@@ -15,8 +15,11 @@ use crate::client::budget::{Budget, Demand};
 /// Returns the memory of an encoded request, if it is a client's and eviction can make it fit.
 pub(super) fn request_memory(state: &Replicated, bytes: &[u8]) -> Option<RequestMemory> {
     let request = entry::decode_whole_batch(bytes).ok().filter(|_| state.evicts())?.pop()?;
+    // The import at the first start sends its commands as the internal client.
+    let is_from_client = request.client != entry::INTERNAL_CLIENT
+        || !matches!(request.body, RequestBody::Control(_));
     RequestMemory::of(state, &request.body, bytes.len() as u64)
-        .filter(|_| request.client != entry::INTERNAL_CLIENT && !is_injected(Canary::RoomIgnored))
+        .filter(|_| is_from_client && !is_injected(Canary::RoomIgnored))
 }
 
 /// The free memory as one node sees it. All amounts are in bytes.

@@ -19,6 +19,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use steadfast_core::state::load::LoadRoom;
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{Origin, origin};
 use tokio::io::{DuplexStream, duplex};
@@ -27,10 +28,10 @@ use tokio::sync::oneshot;
 use super::conflict;
 use super::error::FirstStartError;
 use crate::config::{Config, ImportMode};
-use crate::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
+use crate::import::copier::{Copier, CopyOptions, ExistingData};
 use crate::import::metadata::BackupUsers;
 use crate::import::plan::{Everything, PlanDetail};
-use crate::import::report::{ImportStats, format_bytes};
+use crate::import::report::{ImportStats, counted};
 use crate::import::{ImportError, InitialImport};
 use crate::os::OpenFiles;
 use crate::os::logging::format_date;
@@ -79,14 +80,16 @@ pub(super) fn start_initial_import(
         );
     }
     let dir = config.dir.clone();
-    let marker = create_marker(dir.as_ref(), disk)
+    let replaces_data = replaces_data(dir.as_ref());
+    let marker = create_marker(dir.as_ref(), disk, replaces_data)
         .map_err(|source| FirstStartError::WriteMarker { dir: dir.clone(), source })?;
     let (directory, names) = (directory.clone(), config.file_names());
     let finish = move || {
         let recorded = directory.with_known_files(|known| record_import(known, &names, &marker));
         recorded.map_err(|source| FirstStartError::Finish { dir, source })
     };
-    spawn_import(config, files, finish).map(Some)
+    // A node that has served clients may have revoked the passwords in the files.
+    spawn_import(config, files, !replaces_data, finish).map(Some)
 }
 
 /// Starts loading the RDB file, if there is one, into a node without persistence. Writes no files.
@@ -106,7 +109,8 @@ pub(super) fn start_in_memory_import(
         "loading {} as Redis does. To start empty, remove the file or use --import-redis no",
         format_paths(&files)
     );
-    spawn_import(config, files, || Ok(())).map(Some)
+    // The file is loaded at every start, so the users come from the command line.
+    spawn_import(config, files, false, || Ok(())).map(Some)
 }
 
 /// Returns the files to import during this startup, if any.
@@ -173,7 +177,7 @@ fn record_import(known: &mut KnownFiles, names: &RedisFileNames, marker: &File) 
     })
 }
 
-/// The contents of the marker file, stored as two hexadecimal numbers.
+/// The contents of the marker file, stored as two hexadecimal numbers and an optional word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct ImportMarker {
     /// The marker file's creation time, according to the file system.
@@ -181,17 +185,22 @@ struct ImportMarker {
     /// The id of the restored copy that the directory held when the marker was created
     /// (`storage::origin`), or 0 if the directory was not a copy.
     copy_id: u64,
+    replaces_data: bool,
 }
 
 impl ImportMarker {
     fn text(self) -> String {
-        format!("{:032x} {:016x}\n", self.creation_id, self.copy_id)
+        let word = if self.replaces_data { " replace" } else { "" };
+        format!("{:032x} {:016x}{word}\n", self.creation_id, self.copy_id)
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let (creation_hex, copy_id) = text.trim_end().split_once(' ')?;
-        let creation_id = u128::from_str_radix(creation_hex, 16).ok()?;
-        let marker = Self { creation_id, copy_id: u64::from_str_radix(copy_id, 16).ok()? };
+        let mut words = text.split_whitespace();
+        let marker = Self {
+            creation_id: u128::from_str_radix(words.next()?, 16).ok()?,
+            copy_id: u64::from_str_radix(words.next()?, 16).ok()?,
+            replaces_data: words.next().is_some(),
+        };
         (marker.text() == text).then_some(marker)
     }
 }
@@ -311,13 +320,21 @@ fn should_import(config: &Config, files: &RedisFiles) -> bool {
     config.import_redis != ImportMode::No && !in_cluster
 }
 
+/// Returns whether the node had data of its own before the first attempt of this import.
+fn replaces_data(data_dir: &Path) -> bool {
+    match fs::read_to_string(data_dir.join(MARKER_FILE)) {
+        Ok(text) => ImportMarker::parse(&text).is_some_and(|marker| marker.replaces_data),
+        Err(_) => node_files(data_dir).next().is_some(),
+    }
+}
+
 /// Creates the marker file and syncs it to disk.
-fn create_marker(data_dir: &Path, disk: &dyn Disk) -> io::Result<File> {
+fn create_marker(data_dir: &Path, disk: &dyn Disk, replaces_data: bool) -> io::Result<File> {
     let (_, copy_id) = origin(disk).map_err(io::Error::other)?;
     let mut file =
         private_file().create(true).truncate(true).open(data_dir.join(MARKER_TEMP_FILE))?;
     let creation_id = disk.creation_id(MARKER_TEMP_FILE)?.unwrap_or(0);
-    file.write_all(ImportMarker { creation_id, copy_id }.text().as_bytes())?;
+    file.write_all(ImportMarker { creation_id, copy_id, replaces_data }.text().as_bytes())?;
     file.sync_all()?;
     rename_durably(&data_dir.join(MARKER_TEMP_FILE), &data_dir.join(MARKER_FILE))?;
     Ok(file)
@@ -346,13 +363,12 @@ fn runtime() -> Result<tokio::runtime::Runtime, ImportError> {
 fn spawn_import(
     config: &Config,
     files: RedisFiles,
+    restores_users: bool,
     finish: impl FnOnce() -> Result<(), FirstStartError> + Send + 'static,
 ) -> Result<InitialImport, FirstStartError> {
     let (stream, client_stream) = duplex(PIPE_BYTES);
     let (sender, done) = oneshot::channel();
-    // A node without persistence loads the file on every startup, and takes its users
-    // from the command line instead of the file.
-    let (import, restores_users) = (config.import_redis, !config.persistence.is_off());
+    let import = config.import_redis;
     let work = move || {
         let imported = runtime().map_err(FirstStartError::from).and_then(|runtime| {
             runtime.block_on(run_import(client_stream, files, import, restores_users))
@@ -372,28 +388,28 @@ async fn run_import(
     import: ImportMode,
     restores_users: bool,
 ) -> Result<ImportStats, FirstStartError> {
-    let mut copier = Copier::new(Box::new(stream));
+    let mut copier = Copier::new(Box::new(stream), None);
     copier.wait_until_serving().await?;
-    let mut margins = copier.status().await?.eviction_margins();
-    let mut margin = 0;
-    while let Err(error) = copy_files(&mut copier, &files, margin, restores_users).await {
-        // The size of a command does not always show how much memory it needs.
-        let next = margins.next().filter(|_| error.is_out_of_memory() && files.has_commands);
-        margin = next.ok_or(FirstStartError::Copy(error))?;
+    copy_files(&mut copier, &files, restores_users).await.map_err(FirstStartError::Copy)?;
+    let stats = copier.stats;
+    if stats.left_out_count() > 0 {
         tracing::warn!(
-            "a command of the import needs more memory; starting again with {} kept free",
-            format_bytes(margin)
-        );
-        copier = copier.abort().await?;
-    }
-    let (held, stats) = (copier.status().await?.keys(), copier.stats);
-    if stats.evicted > 0 {
-        tracing::warn!(
-            "the Redis files hold more data than this node can, so the import evicted {} keys ({}) \
+            "the Redis files hold more data than this node can, so the import evicted {} keys \
              under `maxmemory-policy`, some of which may have expired. The files still have them. \
-             The node now holds {held} keys",
-            stats.evicted,
-            format_bytes(stats.evicted_bytes)
+             The node now holds {} keys",
+            stats.left_out_count(),
+            stats.keys
+        );
+        stats.name_keys().for_each(|line| tracing::info!("import: {line}"));
+    }
+    if stats.ignored_users > 0 {
+        let users = counted(stats.ignored_users, "ACL user");
+        tracing::warn!("this node keeps its own users, and has ignored {users} in the file");
+    }
+    if stats.lacks_password {
+        tracing::warn!(
+            "the node that wrote the file had a password, which the file does not contain. This \
+             node has one only if its configuration sets it"
         );
     }
     if !stats.other_settings.is_empty() {
@@ -418,14 +434,13 @@ async fn run_import(
 async fn copy_files(
     copier: &mut Copier,
     files: &RedisFiles,
-    margin: u64,
     restores_users: bool,
 ) -> Result<(), ImportError> {
     let files = OpenFiles::open(files.clone())?;
     let plan = files.plan(Box::new(Everything), PlanDetail::Order, &|_| ())?;
     let options = CopyOptions {
         existing: ExistingData::Flush,
-        when_full: WhenFull::Evict(margin),
+        room: LoadRoom::UNLIMITED, // as in Redis, `maxmemory` does not keep a node from starting
         has_commands: files.has_commands(),
         users: restores_users.then(|| BackupUsers::new("")),
         ..CopyOptions::default()
@@ -447,7 +462,7 @@ mod tests {
 
     #[test]
     fn truncated_marker_is_rejected() {
-        let marker = ImportMarker { creation_id: 77, copy_id: 5 };
+        let marker = ImportMarker { creation_id: 77, copy_id: 5, replaces_data: true };
         let text = marker.text();
         assert_eq!(ImportMarker::parse(&text), Some(marker));
         (0..text.len()).for_each(|end| assert_eq!(ImportMarker::parse(&text[..end]), None));
@@ -459,8 +474,8 @@ mod tests {
     fn marker_applies_only_to_its_own_directory() {
         use MarkerStatus::{Interrupted, Outdated, PartialBackup};
         let (here, over_copy) = (
-            ImportMarker { creation_id: 7, copy_id: 0 },
-            ImportMarker { creation_id: 7, copy_id: 5 },
+            ImportMarker { creation_id: 7, copy_id: 0, replaces_data: false },
+            ImportMarker { creation_id: 7, copy_id: 5, replaces_data: false },
         );
         let (new, original, copy) =
             ((Origin::Unmarked, 0), (Origin::Original, 0), (Origin::Copy, 5));

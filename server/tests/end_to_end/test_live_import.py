@@ -183,10 +183,9 @@ def test_scan_reports_what_the_user_cannot_read(start_redis, copy, node):
     connect(source).mset({f"key:{number}": number for number in range(2500)})
     connect(source).expire("key:0", 100_000)
     add_reader(source, "+scan +dump +pttl")
-    report = copy(source, *LOGIN, status=1)
+    report = copy(source, *LOGIN, status=3)
     assert "any other databases" in report
     assert "any function libraries" in report
-    assert "any other databases" in copy(source, *LOGIN, "--empty-first", "--skip-unsupported")
     add_reader(source, "-dump")
     assert "Nothing was written" in copy(source, *LOGIN, "--empty-first", status=1)
     assert connect(node).dbsize() == 2500
@@ -248,3 +247,15 @@ def test_second_signal_ends_an_import_whose_target_hangs(start_redis, follow, no
     wait_for_output(importer, "stopping")
     importer.send_signal(signal.SIGINT)
     assert importer.wait(timeout=60) == 1
+
+
+def test_a_redis_that_is_too_full_is_copied_with_its_hot_keys(start_redis, copy, node):
+    source = start_redis("--maxmemory-policy", "allkeys-lru", *NO_DELAY)
+    client, target = connect(source), connect(node)
+    client.set("key:0", "v" * 2000)
+    for number in range(1, 3000):
+        client.restore(f"key:{number}", 0, client.dump("key:0"), idletime=0 if number < 200 else 9999)
+    target.config_set("maxmemory", "2mb", "maxmemory-policy", "allkeys-lru")
+    report = copy(source, status=3)
+    assert f"left out {3000 - target.dbsize()} keys" in report
+    assert target.exists(*(f"key:{number}" for number in range(200))) == 200

@@ -1,9 +1,11 @@
 """Point-in-time recovery with redis-py: a FLUSHALL under load is undone with one command."""
 
+import bisect
 import itertools
 import os
 import subprocess
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,7 +19,7 @@ OLD_KEYS, PASSWORD = 2000, "correct-horse"
 
 
 def restore_argv(binary, node):
-    return [binary, "restore", "--to", "before-flush", "--missing-only", "-p", str(node.port)]
+    return [binary, "undo", "-p", str(node.port)]
 
 
 def test_a_flush_under_load_is_undone_and_later_writes_are_kept(start_cluster, binary):
@@ -96,3 +98,32 @@ def test_the_tool_does_not_take_the_memory_of_the_node(processes, binary, requir
         client.delete(*client.keys())
         assert run(restore_argv(binary, node)).startswith("restored 600 keys")
         assert cgroup.oom_kills() == 0
+
+
+@pytest.mark.full
+def test_the_history_of_a_full_node_keeps_an_hour(processes, binary):
+    """Stands for a 256 MB node with 35 kB of writes a second, `--save 300 10` and hourly backups. Sizes and time are scaled."""
+    flags = ["--maxmemory-policy", "allkeys-lru", "--appendfsync", "no", "--segment-bytes", 2 << 20]
+    node, users_node = (Node(processes, binary, ["--memory-limit", size, *flags]).start().wait() for size in ("64mb", "256mb"))
+    client = redis.Redis(port=node.port)
+    limit, users_limit = (redis.Redis(port=it.port).info()["history_max_bytes"] for it in (node, users_node))
+    keys, writes_per_period = itertools.count(), 35 * 300 * limit // users_limit
+    while not client.info()["evicted_keys"]:
+        client.mset({f"key:{next(keys)}": os.urandom(1000) for _ in range(200)})
+    starts, minutes, oldest_times, disk_bytes = [], [], set(), 0
+    while len(oldest_times) < 5:
+        starts.append(time.time())
+        for _ in range(writes_per_period):
+            client.set(f"key:{next(keys)}", os.urandom(1000), ex=3600)
+        client.save()
+        if len(starts) % 12 == 0:
+            subprocess.run([binary, "backup", "-", "-p", str(node.port)], check=True, stdout=subprocess.DEVNULL)
+        info = client.info()
+        oldest_times.add(info["history_oldest_time"])
+        minutes.append(5 * (len(starts) - bisect.bisect(starts, info["history_oldest_time"])))
+        disk_bytes = max(disk_bytes, info["history_bytes"])
+        assert len(starts) < 500, "the history is not trimmed"
+    after_trims = [now for before, now in itertools.pairwise(minutes) if now < before]
+    print(f"after each trim, the history had {after_trims} minutes, and at most {3 * disk_bytes / limit:.1f} times the data limit")
+    assert len(after_trims) >= 3 and min(after_trims) >= 60
+    assert disk_bytes <= limit / 3 * 8  # "Size the disk" in deployment.md

@@ -20,8 +20,21 @@ use crate::offline::recover::RecoverArgs;
 use crate::paths::PathKind;
 use crate::redis_cli::cli_options;
 use crate::shard::ShardArgs;
-use crate::transfer::args::{ImportArgs, RestoreArgs};
+use crate::transfer::args::{ImportArgs, RestoreArgs, UndoArgs};
 use crate::transfer::backup::BackupArgs;
+
+const RESTORE_EXAMPLES: &str = "\
+Examples:
+  steadfast restore monday.rdb                     load a backup into an empty node
+  steadfast restore monday.rdb --empty-first       replace all data with a backup
+  steadfast restore --to 10m --match 'session:*'   take these keys back ten minutes";
+const UNDO_EXAMPLES: &str = "\
+Examples:
+  steadfast undo                                   undo the last flush
+  steadfast undo --db 1 --dry-run                  count the keys, for database 1
+  steadfast undo --merge 'cart:*'                  also merge these hashes";
+const LOAD_EXIT_CODES: &str =
+    "Exits with 0 if nothing was left out, with 3 if something was, and with 1 after an error.";
 
 /// A Redis-compatible replicated cache with durable writes and locks.
 #[derive(Debug, Parser)]
@@ -116,13 +129,18 @@ pub(crate) enum Command {
     /// Create, add or remove shards, move slots between them, or show their status.
     Shard(Box<ShardArgs>),
     /// Import data from Redis files or from a running Redis server.
+    #[command(after_help = LOAD_EXIT_CODES)]
     Import(ImportArgs),
     /// Back up a running node or cluster to an RDB file for `restore`. Redis can load it too, but
     /// needs the JSON module for JSON documents.
     Backup(BackupArgs),
-    /// Load a backup or a dump.rdb into a node or a new cluster, including its ACL users. With
-    /// --to, bring back the keys of an earlier point in time instead.
+    /// Load a backup or a dump.rdb. With --to, bring back the keys of an earlier point in time
+    /// instead.
+    #[command(before_help = RESTORE_EXAMPLES, after_help = LOAD_EXIT_CODES)]
     Restore(RestoreArgs),
+    /// Bring back the keys that FLUSHALL or FLUSHDB has removed, and keep the later writes.
+    #[command(before_help = UNDO_EXAMPLES, after_help = LOAD_EXIT_CODES)]
+    Undo(UndoArgs),
     /// Export a data directory to an RDB file that Redis can load.
     Export(ExportArgs),
     /// List the points in time that can be restored, show the changes to a key, or remove the history.
@@ -170,6 +188,7 @@ impl Command {
             Self::Shard(args) => Some(&mut args.node),
             Self::Backup(args) => Some(&mut args.node),
             Self::Import(args) => Some(&mut args.target),
+            Self::Undo(args) => Some(&mut args.target),
             Self::Restore(args) => Some(&mut args.target),
             Self::History(HistoryCommand::Purge(args)) => Some(&mut args.node),
             _ => None,

@@ -69,6 +69,7 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         Command::Import(args) => transfer::import(&args),
         Command::Backup(args) => transfer::backup::run(&args),
         Command::Restore(args) => transfer::restore(&args),
+        Command::Undo(args) => transfer::restore(&args.to_restore()),
         Command::Export(args) => export::run(&args),
         Command::History(command) => history::run(&command),
         Command::Archive(args) => archive::run(&args),
@@ -84,6 +85,7 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
 fn spill_dir(command: &Command) -> Option<PathBuf> {
     match command {
         Command::Restore(args) if args.to.is_some() => Some(args.dirs()[0].temporary_dir()),
+        Command::Undo(args) => Some(args.to_restore().dirs()[0].temporary_dir()),
         Command::Export(args) => Some(args.dir.temporary_dir()),
         Command::History(command) => command.replayed_dir().map(DirArgs::temporary_dir),
         Command::Recover(args) => Some(args.temporary_dir()),

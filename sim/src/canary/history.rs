@@ -65,6 +65,23 @@ pub(super) const LOAD_IGNORES_LIMIT: CanarySpec = CanarySpec::new(
 )
 .found_in("full-restore", 10)
 .alone();
+/// A restore reports success although keys are missing.
+pub(super) const LOAD_MISSES_EVICTIONS: CanarySpec = CanarySpec::new(
+    "load-misses-evictions",
+    InjectedBug::Product(Canary::LoadMissesEvictions),
+    "a restore counts the keys that were evicted meanwhile as loaded",
+    &["backup"],
+)
+.found_in("full-restore", 20);
+/// The backup of a full cache does not fit into an equal node.
+pub(super) const BACKUP_EXCESS_EVICTED: CanarySpec = CanarySpec::new(
+    "backup-excess-evicted",
+    InjectedBug::Product(Canary::BackupExcessEvicted),
+    "an idle node evicts keys of a backup that was taken while eviction was catching up",
+    &["backup"],
+)
+.found_in("full-restore", 20)
+.alone();
 /// A long queue comes back without its last jobs.
 pub(super) const LOAD_DROPS_LAST_PART: CanarySpec = CanarySpec::new(
     "load-drops-last-part",

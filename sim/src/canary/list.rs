@@ -185,7 +185,7 @@ pub const ALL: &[CanarySpec] = &[
         "a rejected vote is decoded as granted",
         &["one-leader"],
     )
-    .found_in("split-votes", 400)
+    .found_in("split-votes", 2000)
     .alone(),
     CanarySpec::new(
         "append-rejection-lost",
@@ -533,6 +533,8 @@ pub const ALL: &[CanarySpec] = &[
     history::KEEPS_DIVERGED,
     history::RESTORE_DROPS_EXPIRY,
     history::LOAD_IGNORES_LIMIT,
+    history::LOAD_MISSES_EVICTIONS,
+    history::BACKUP_EXCESS_EVICTED,
     history::LOAD_DROPS_LAST_PART,
     history::UNDO_OVERWRITES,
     disk::INSTALL_NOT_SAVED,

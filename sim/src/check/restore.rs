@@ -1,10 +1,12 @@
-//! Checks that a backup restores to an equal node, and that undoing a flush brings the keys back and
-//! keeps later writes. `world/restore.rs` carries out both procedures.
+//! Checks that a backup restores to an equal node, that an undo follows its rule, and that both
+//! account for every key. `world/restore.rs` carries out the procedures.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::machine::{ReadOutcome, StateMachine};
+use steadfast_core::machine::{ReadOutcome, StateMachine, TypeName};
+use steadfast_server::import::report::{ImportStats, KeyList, LeftOut};
 
 use super::final_state::{self, Items};
 use super::observer::LogRecord;
@@ -13,80 +15,184 @@ use crate::history::value::readable_argv;
 use crate::model::{Item, Model};
 use crate::trace::readable;
 
-/// The entries that the feeds get at the end of an undo can take the room of a few restored keys.
+/// The entries that the feeds get at the end of a load can take the room of a few keys.
 const EVICTED_KEYS_MAX: u64 = 4;
 
-/// Compares the state that was backed up with the state after the restore. `log` led to `source`.
+/// The names of keys, escaped as in the report of a tool.
+type Names = BTreeSet<String>;
+
+fn names_in<'a>(lists: impl IntoIterator<Item = &'a KeyList>) -> Names {
+    lists.into_iter().flat_map(|list| &list.names).map(|(_, name)| name.clone()).collect()
+}
+
+/// Returns the name of the key that an item belongs to.
+fn name_of(item: &[u8]) -> String {
+    item.escape_ascii().to_string().rsplit(" of ").next().unwrap_or_default().to_owned()
+}
+
+fn names_of(items: &Items) -> Names {
+    items.keys().map(|item| name_of(item)).collect()
+}
+
+/// Checks that a report has counted each of `keys` keys once.
+fn check_total(stats: &ImportStats, keys: usize) -> Result<(), String> {
+    let present = stats.keys + stats.merged + stats.equal + stats.restored_earlier;
+    let skipped =
+        stats.newer.count + stats.deleted_later.count + stats.expired_keys + stats.skipped_locks;
+    let total = present + skipped + stats.left_out_count();
+    (total == keys as u64)
+        .then_some(())
+        .ok_or_else(|| format!("the source has {keys} keys, but the report is {stats:?}"))
+}
+
+/// Compares the state that was backed up with the state after the restore, and with its report.
+/// `log` led to `source`. With `is_smaller`, the target had less memory.
 pub fn check_backup(
     log: &BTreeMap<u64, LogRecord>,
     source: &StateMachine,
     restored: &StateMachine,
+    stats: &ImportStats,
+    is_smaller: bool,
 ) -> Option<Violation> {
     let mut model = Model::default();
     for (index, record) in log.range(..=source.applied_index()) {
         record.apply_to(&mut model, *index).expect("the source has applied it");
     }
+    let (queues, left_out) =
+        (Items::from_iter(model.into_queues_of_backup()), names_in(stats.left_out.values()));
+    if !left_out.is_empty() && !is_smaller && !source.has_unfinished_index() {
+        return Some(Violation::new("backup", format!("an equal node has left out {left_out:?}")));
+    }
+    let keys = (&names_of(&contents(source, 0)) | &names_of(&queues)).len();
     let now_ms = restored.last_stamp().wall_ms();
-    let all = |machine| contents(machine, now_ms).into_iter().chain(metadata(machine));
-    let expected = all(source).chain(model.into_queues_of_backup()).collect();
-    compare("backup", &expected, &all(restored).collect())
+    let is_compared = |(name, _): &(Vec<u8>, Item)| !is_smaller || name != b"maxmemory";
+    let all = |it| contents(it, now_ms).into_iter().chain(metadata(it).filter(is_compared));
+    let expected = all(source).chain(queues).filter(|(item, _)| !left_out.contains(&name_of(item)));
+    let result = compare(&expected.collect(), &all(restored).collect());
+    result.and_then(|()| check_total(stats, keys)).err().map(|text| Violation::new("backup", text))
 }
 
-/// Checks the state after an undo, given the states before the flush, after its entry, and before
-/// the undo. `left_out` is the number of keys that the undo has reported as not fitting.
-pub fn check_undo(
-    before_flush: &StateMachine,
-    after_flush: &StateMachine,
-    before_undo: &StateMachine,
-    after_undo: &StateMachine,
-    left_out: u64,
-) -> Option<Violation> {
-    let now_ms = after_undo.last_stamp().wall_ms();
-    let evicted = after_undo.statistics().evicted_keys - before_undo.statistics().evicted_keys;
-    if evicted > EVICTED_KEYS_MAX {
-        return Some(Violation::new("undo", format!("the undo has evicted {evicted} keys")));
+/// The states around an undo, and its report.
+pub struct Undo<'a> {
+    /// The state that the undo has rebuilt.
+    pub past: &'a StateMachine,
+    /// The state before the undo.
+    pub before: &'a StateMachine,
+    /// The state in which the load has ended.
+    pub after: &'a StateMachine,
+    /// The keys that were deleted since the flush, and the strings that a write has named.
+    pub kept: &'a [&'a str],
+    /// The report of the last attempt.
+    pub stats: &'a ImportStats,
+    /// Whether a fault has ended an earlier attempt.
+    pub is_repeated: bool,
+}
+
+impl Undo<'_> {
+    /// Checks the result and the report against the rule in docs/guides/undo.md.
+    pub fn check(&self) -> Option<Violation> {
+        let result = self.check_keys().and_then(|()| self.check_report());
+        result.and_then(|()| self.check_memory()).err().map(|text| Violation::new("undo", text))
     }
-    let (mut expected, actual) = (contents(before_flush, now_ms), contents(after_undo, now_ms));
-    expected.retain(|key, _| !before_flush.is_lock_like(0, key));
-    let missing = expected.keys().filter(|key| !actual.contains_key(*key));
-    let missing: Vec<_> = missing.map(|key| readable(key)).collect();
-    // The entry with the flush can begin with evictions, which `before_flush` does not include.
-    let evicted_at_flush =
-        after_flush.statistics().evicted_keys - before_flush.statistics().evicted_keys;
-    if missing.len() as u64 > left_out + evicted + evicted_at_flush {
-        let names = missing.join(", ");
-        let text = format!("the undo has reported {left_out} keys, but these are missing: {names}");
-        return Some(Violation::new("undo", text));
+
+    fn evicted_keys(&self) -> u64 {
+        self.after.statistics().evicted_keys - self.before.statistics().evicted_keys
     }
-    // The undo may have left room that is too small for the next key (known problem `full-undo`).
-    let is_full = after_undo.memory_limit().is_some_and(|it| after_undo.used_bytes() > it / 4 * 3);
-    if is_full {
-        // Registers are protected from eviction, so they come back first.
-        expected.retain(|key, _| actual.contains_key(key) || readable(key).contains("register:"));
-    }
-    expected.extend(contents(before_undo, now_ms));
-    // A queue has its old elements, and then those since the flush. A feed also records the undo.
-    for (key, item) in &actual {
-        let [old, new, found] = [before_flush, before_undo, after_undo].map(|it| elements(it, key));
-        let is_merged = found
-            .strip_prefix(&[old, new.clone()].concat()[..])
-            .or_else(|| found.strip_prefix(&new[..]).filter(|_| is_full && left_out > 0));
-        match is_merged {
-            _ if new.is_empty() => None,
-            Some([]) => expected.insert(key.clone(), item.clone()),
-            Some([marker]) if marker.contains("load") => expected.insert(key.clone(), item.clone()),
-            _ => {
-                return Some(Violation::new(
-                    "undo",
-                    format!("the queue {} is not merged", readable(key)),
-                ));
+
+    fn check_keys(&self) -> Result<(), String> {
+        let now_ms = self.after.last_stamp().wall_ms();
+        let [mut expected, mut later, actual] =
+            [self.past, self.before, self.after].map(|it| contents(it, now_ms));
+        let left_out = names_in(self.stats.left_out.values());
+        expected.retain(|item, _| {
+            let name = name_of(item);
+            !self.past.is_lock_like(0, item)
+                && !left_out.contains(&name)
+                && !self.kept.contains(&&*name)
+        });
+        let lost = &names_of(&later) - &names_of(&actual);
+        let evicted =
+            if self.is_repeated { self.evicted_keys() } else { self.stats.evicted_others };
+        if (&lost - &left_out).len() as u64 > evicted {
+            return Err(format!(
+                "{evicted} keys were evicted, but these later writes are lost: {lost:?}"
+            ));
+        }
+        later.retain(|item, _| !lost.contains(&name_of(item)));
+        // A queue has its old elements, and then those since the flush.
+        for (key, item) in actual.iter().filter(|(key, _)| expected.contains_key(*key)) {
+            let [old, new, found] =
+                [self.past, self.before, self.after].map(|it| elements(it, key));
+            let once = [&old[..], &new].concat();
+            if found != once && !(self.is_repeated && found == [&old[..], &once].concat()) {
+                return Err(format!("the queue {} is not merged", readable(key)));
             }
-        };
+            if found != old {
+                later.insert(key.clone(), item.clone());
+            }
+        }
+        expected.extend(later);
+        compare(&expected, &actual)
     }
-    compare("undo", &expected, &actual)
+
+    fn check_report(&self) -> Result<(), String> {
+        let (stats, keys) = (self.stats, names_of(&contents(self.past, 0)));
+        let mut reported = names_in([&stats.newer, &stats.deleted_later]);
+        // A feed without entries may have nothing to merge.
+        reported.retain(|it| {
+            !it.starts_with("feed:") || !elements(self.past, it.as_bytes()).is_empty()
+        });
+        let kept: Names =
+            self.kept.iter().map(ToString::to_string).filter(|it| keys.contains(it)).collect();
+        let finds_own_keys = reported != kept || stats.equal + stats.restored_earlier > 0;
+        if !kept.is_subset(&reported) || finds_own_keys && !self.is_repeated {
+            return Err(format!("the newer keys are {kept:?}, but the report is {stats:?}"));
+        }
+        check_total(stats, keys.len())
+    }
+
+    /// Checks that only unprotected strings and keys with a TTL have yielded, and that nothing was
+    /// evicted for them.
+    fn check_memory(&self) -> Result<(), String> {
+        let settings: BTreeMap<_, _> = self.past.settings().all().collect();
+        let is_volatile = settings["maxmemory-policy"].starts_with("volatile");
+        let (mut yielding, mut needed, mut cursor) =
+            (Names::new(), self.past.used_bytes(), Some(0));
+        while let Some(from) = cursor {
+            let next = self.past.scan_keys(0, from, 1000, &mut |key| {
+                let mut patterns = settings["evict-protect-keys"].split_whitespace();
+                let is_cached = key.type_name == TypeName::String && !is_volatile
+                    || self.past.key_usage(0, key.name).expires_at.is_some();
+                if is_cached && !patterns.any(|it| glob::matches(it.as_bytes(), key.name)) {
+                    yielding.insert(name_of(key.name));
+                    needed -= key.bytes;
+                }
+            });
+            cursor = Some(next).filter(|next| *next != 0);
+        }
+        let refused = &names_in(self.stats.left_out.get(&LeftOut::NoFreeMemory)) - &yielding;
+        if !refused.is_empty() {
+            return Err(format!("these keys have yielded to later writes: {refused:?}"));
+        }
+        let fits = |bytes| self.after.memory_limit().is_none_or(|limit| bytes <= limit);
+        if fits(self.before.used_bytes() + needed)
+            && !self.is_repeated
+            && self.evicted_keys() > EVICTED_KEYS_MAX
+        {
+            return Err(format!("{} keys were evicted for cache entries", self.evicted_keys()));
+        }
+        let unfitting = &names_in(self.stats.left_out.get(&LeftOut::NoRoom)) - &yielding;
+        if fits(self.before.stored_bytes_min() + needed)
+            && !self.is_repeated
+            && !unfitting.is_empty()
+        {
+            return Err(format!("nothing was evicted for {unfitting:?}"));
+        }
+        Ok(())
+    }
 }
 
-/// Returns the elements of a list, or the entries of a stream.
+/// Returns the elements of a list, or the entries of a stream apart from those that record a load.
 fn elements(machine: &StateMachine, key: &[u8]) -> Vec<String> {
     let reads: [[&[u8]; 4]; 2] = [[b"LRANGE", key, b"0", b"-1"], [b"XRANGE", key, b"-", b"+"]];
     let all =
@@ -94,7 +200,7 @@ fn elements(machine: &StateMachine, key: &[u8]) -> Vec<String> {
             ReadOutcome::Reply(Reply::Array(elements)) => elements,
             _ => Vec::new(),
         });
-    all.map(|element| text(&element)).collect()
+    all.map(|element| text(&element)).filter(|it| !it.contains(" event load")).collect()
 }
 
 fn text(reply: &Reply<'_>) -> String {
@@ -106,17 +212,15 @@ fn text(reply: &Reply<'_>) -> String {
 }
 
 /// Reports the first difference.
-fn compare(check: &'static str, expected: &Items, actual: &Items) -> Option<Violation> {
-    let key =
-        actual.keys().chain(expected.keys()).find(|key| expected.get(*key) != actual.get(*key))?;
+fn compare(expected: &Items, actual: &Items) -> Result<(), String> {
+    let mut keys = actual.keys().chain(expected.keys());
+    let Some(key) = keys.find(|key| expected.get(*key) != actual.get(*key)) else { return Ok(()) };
     let [expected_item, actual_item] = [expected, actual].map(|items| match items.get(key) {
         Some(Item { value, deadline: Some(ms) }) => format!("{} until {ms}", readable(value)),
         Some(Item { value, deadline: None }) => readable(value),
         None => "missing".to_owned(),
     });
-    let text =
-        format!("after the restore, {} is {actual_item} and not {expected_item}", readable(key));
-    Some(Violation::new(check, text))
+    Err(format!("after the restore, {} is {actual_item} and not {expected_item}", readable(key)))
 }
 
 /// Returns the keys that are still alive at the Unix time `now_ms`. Their deadlines are in Unix time
@@ -125,13 +229,8 @@ fn contents(machine: &StateMachine, now_ms: u64) -> Items {
     let (stamp, mut contents) = (machine.last_stamp(), Items::new());
     for (key, Item { value, deadline }) in final_state::items(machine) {
         let deadline = deadline.map(|ms| ms.saturating_add_signed(stamp.wall_offset.0));
-        let range = machine.read(0, &[b"XRANGE", &key, b"-", b"+"], stamp.time, 0);
-        let value = match range {
-            ReadOutcome::Reply(Reply::Array(entries)) if !entries.is_empty() => {
-                format!("{entries:?}").into_bytes()
-            }
-            _ => value,
-        };
+        let is_stream = machine.key_usage(0, &key).type_name == Some(TypeName::Stream);
+        let value = if is_stream { elements(machine, &key).join(", ").into_bytes() } else { value };
         if deadline.is_none_or(|ms| ms > now_ms) {
             contents.insert(key, Item { value, deadline });
         }

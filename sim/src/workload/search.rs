@@ -41,8 +41,7 @@ fn index_request(client: &mut WorkloadClient) -> Request {
             Request::Command([script, write_call(client)].concat())
         }
         52 => recreate_indexes(),
-        // Other workloads fill the cache (known problem `backup-exceeds-limit`).
-        53 if client.mix.kinds.len() == 1 => start_long_backfill(client),
+        53 => start_long_backfill(client),
         _ => Request::Command(random_search(client)),
     }
 }

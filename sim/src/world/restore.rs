@@ -1,45 +1,53 @@
-//! Restores a backup of a finished run on a new node with the same settings. That node is then
-//! flushed and gets new writes, and the flush is undone. The steps use the code of `steadfast
-//! backup` and `steadfast restore`, and `check/restore.rs` verifies the results.
+//! Restores a backup of a finished run on a new node. That node is then flushed and gets new
+//! writes, and the flush is undone. The node can suffer a fault during each load. The steps use the
+//! code of `steadfast backup`, `restore` and `undo`, and `check/restore.rs` verifies the results.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use steadfast_core::machine::StateMachine;
-use steadfast_core::state::load::LoadMode;
+use steadfast_core::state::load::{LoadPhase, LoadRoom};
 use steadfast_replication::ports::Clock;
 use steadfast_server::config::{Config, Persistence};
 use steadfast_server::history::{History, Point};
+use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
+use steadfast_server::import::feed::ImportStep;
 use steadfast_server::import::files::FileReader;
 use steadfast_server::import::later_writes::LaterWrites;
 use steadfast_server::import::metadata::BackupUsers;
-use steadfast_server::import::past::{KeyFilter, PastSelection};
+use steadfast_server::import::past::{KeyFilter, LaterKeys, PastSelection, PastSource};
 use steadfast_server::import::plan::{Everything, PlanDetail, Selection};
-use steadfast_server::redis_format::{RedisFiles, write_state};
+use steadfast_server::import::report::ImportStats;
+use steadfast_server::redis_format::{RdbItem, RedisFiles, write_state};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use tokio::time::sleep;
 
 use super::World;
 use super::build::{CLIENTS, node_config};
+use crate::base::rng::SimRng;
 use crate::base::{Violation, panics};
 use crate::check::observer::LogRecord;
 use crate::check::restore;
 use crate::client::{Client, Recorder};
 use crate::history::Request;
 use crate::history::value::Value;
-use crate::plan::{ClockPlan, Plan, UNLIMITED_HISTORY};
+use crate::plan::{ClockPlan, Fault, Plan, PlannedFault, Target, Trigger, UNLIMITED_HISTORY};
 use crate::ports::clock::{EPOCH_MS, SimClock};
 use crate::ports::disk::SharedDiskImage;
 use crate::ports::net::ClientStream;
 
 /// The time between two steps, in which the node starts or completes its evictions.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The number of new keys after the flush. Together they take a quarter of `maxmemory`.
-const NEW_KEYS: u64 = 8;
+/// How long a fault lasts, and how long after the start of a load it can begin.
+const FAULT_MS: u64 = 50;
+const FAULT_DELAY_MS_MAX: u64 = 40;
+/// This many new keys fill `maxmemory` after the flush.
+const KEYS_PER_CACHE: u64 = 32;
 /// Enough fields for a hash to be loaded in two parts.
 const LARGE_HASH_FIELDS: usize = 1030;
 
@@ -50,12 +58,10 @@ pub(super) fn check(plan: &Plan, log: &BTreeMap<u64, LogRecord>) -> Vec<Violatio
     let Some(backup_at) = plan.header.backup_ms.map(Duration::from_millis) else {
         return Vec::new();
     };
-    // While eviction is catching up, the data is more than an equal node holds (known problem
-    // `backup-exceeds-limit`).
+    // The hardest state to restore is one in which eviction is catching up.
     let source = replay(log, |record, machine| {
-        record.applied_at >= backup_at
-            && machine.revision() > 0
-            && machine.memory_limit().is_none_or(|limit| machine.used_bytes() <= limit)
+        let delay = if machine.exceeds_limit() { Duration::ZERO } else { PAUSE };
+        record.applied_at >= backup_at + delay && machine.revision() > 0
     });
     let mut target = Plan { header: plan.header.clone(), faults: Vec::new() };
     let skew_ms = source.last_stamp().wall_ms() as i64 - EPOCH_MS as i64;
@@ -67,21 +73,61 @@ pub(super) fn check(plan: &Plan, log: &BTreeMap<u64, LogRecord>) -> Vec<Violatio
         ..node_config(id, plan)
     });
     let (image, clock) = (world.nodes[0].image.clone(), world.nodes[0].clock.clone());
-    let operator = Operator { recorder, image, clock };
+    let (has_begun_load, mut rng) = (Rc::default(), SimRng::new(plan.header.seed, "restore"));
+    let operator = Operator { recorder, image, clock, has_begun_load: Rc::clone(&has_begun_load) };
+    let is_smaller = source.evicts() && source.memory_limit().is_some() && rng.chance(30);
+    let new_keys = rng.pick(&[KEYS_PER_CACHE / 4, KEYS_PER_CACHE]);
     let violations = Rc::new(RefCell::new(Vec::new()));
     let (found, log) = (Rc::clone(&violations), log.clone());
     world.sim.client(CLIENTS, async move {
         let failure = |check, error| Some(Violation::new(check, format!("a step failed: {error}")));
-        let backup =
-            operator.restore_backup(&log, &source).await.unwrap_or_else(|it| failure("backup", it));
-        let undo = Box::pin(operator.undo_flush()).await.unwrap_or_else(|it| failure("undo", it));
+        let backup = operator
+            .restore_backup(&log, &source, is_smaller)
+            .await
+            .unwrap_or_else(|it| failure("backup", it));
+        let undo =
+            Box::pin(operator.undo_flush(new_keys)).await.unwrap_or_else(|it| failure("undo", it));
         found.borrow_mut().extend(backup.into_iter().chain(undo));
         Ok(())
     });
-    let stuck =
-        world.sim.run().err().map(|it| Violation::new("progress", format!("restore: {it}")));
+    let stuck = run_with_faults(&mut world, &has_begun_load, &mut rng)
+        .err()
+        .map(|it| Violation::new("progress", format!("restore: {it}")));
     let panicked = panics::take_recorded().into_iter().map(|text| Violation::new("no-panic", text));
     panicked.chain(stuck).chain(violations.take()).collect()
+}
+
+/// Runs until the operator has finished, and injects a fault into half of the loads.
+fn run_with_faults(
+    world: &mut World<'_>,
+    has_begun_load: &Cell<bool>,
+    rng: &mut SimRng,
+) -> StepResult<()> {
+    let (node, mut number) = (Target::Node(1), 0);
+    let faults = [
+        Fault::Kill { node },
+        Fault::PowerCut { node, silent: false },
+        Fault::Pause { node },
+        Fault::HungDisk { node },
+    ];
+    while !world.sim.step()? {
+        let now = world.sim.elapsed();
+        if has_begun_load.take() && rng.chance(50) {
+            number += 1;
+            let when = Trigger::At(now.as_millis() as u64 + rng.between(0, FAULT_DELAY_MS_MAX));
+            let fault = faults[rng.below(faults.len() as u64) as usize].clone();
+            world.pending_faults.push(PlannedFault {
+                number,
+                shard: 0,
+                when,
+                duration_ms: FAULT_MS,
+                fault,
+            });
+        }
+        world.end_expired_faults(now);
+        world.start_due_faults(now);
+    }
+    Ok(())
 }
 
 /// Applies the log up to the first entry that `is_last` accepts, or to its end.
@@ -105,113 +151,196 @@ struct Operator {
     recorder: Recorder,
     image: SharedDiskImage,
     clock: SimClock,
+    /// Tells the world that it may inject a fault.
+    has_begun_load: Rc<Cell<bool>>,
 }
 
 impl Operator {
+    fn client(&self, name: &str) -> Client {
+        Client::new(name.to_owned(), 1, self.recorder.clone())
+    }
+
+    /// With `is_smaller`, the node has only three quarters of its memory during the restore.
     async fn restore_backup(
         &self,
         log: &BTreeMap<u64, LogRecord>,
         source: &StateMachine,
+        is_smaller: bool,
     ) -> StepResult<Option<Violation>> {
         sleep(PAUSE).await;
-        let users = Some(BackupUsers::new(""));
-        let options = CopyOptions { users, applies_settings: true, ..CopyOptions::default() };
-        load(source, Box::new(Everything), options).await?;
-        Ok(restore::check_backup(log, source, &self.state().await))
+        let (stats, _) = self
+            .with_retry(async || {
+                let options = CopyOptions {
+                    existing: ExistingData::Flush,
+                    room: if is_smaller { LoadRoom::Evict } else { LoadRoom::UNLIMITED },
+                    when_full: WhenFull::SkipKeys,
+                    users: Some(BackupUsers::new("")),
+                    applies_settings: true,
+                    ..CopyOptions::default()
+                };
+                let maxmemory = is_smaller.then(|| source.used_bytes() / 4 * 3);
+                load(source, Box::new(Everything), options, maxmemory).await
+            })
+            .await?;
+        let violation = restore::check_backup(log, source, &self.state().await, &stats, is_smaller);
+        let maxmemory = format!("LOAD CONFIG maxmemory {}", source.settings().maxmemory());
+        write_lines(&mut self.client("c1"), &[&maxmemory]).await?;
+        Ok(violation)
     }
 
-    async fn undo_flush(&self) -> StepResult<Option<Violation>> {
-        let mut client = Client::new("c1".to_owned(), 1, self.recorder.clone());
+    async fn undo_flush(&self, new_keys: u64) -> StepResult<Option<Violation>> {
+        let mut client = self.client("c2");
         // Registers are protected from eviction, which would hide whether one was overwritten.
-        write(&mut client, &[b"MSET", b"register:0", b"old", b"register:1", b"old"]).await?;
-        write(&mut client, &[b"SETRANGE", b"register:2", b"0", b"old"]).await?;
-        write(&mut client, &[b"RPUSH", b"merged", b"1", b"2"]).await?;
-        let fields: Vec<_> = (0..LARGE_HASH_FIELDS).map(|it| it.to_string()).collect();
-        let pairs = fields.iter().flat_map(|field| [field.as_bytes(), b""]);
-        let argv: Vec<_> = [&b"HSET"[..], b"register:large"].into_iter().chain(pairs).collect();
-        write(&mut client, &argv).await?;
+        let fields = (0..LARGE_HASH_FIELDS).map(|it| format!(" {it} "));
+        let large: String =
+            std::iter::once("HSET register:large".to_owned()).chain(fields).collect();
+        let lists = ["RPUSH merged 1 1 2", "RPUSH emptied 1", "RPUSH deleted 1"];
+        let registers = "MSET register:0 old register:1 old register:2 old register:3 old";
+        write_lines(
+            &mut client,
+            &[registers, &large, "HSET register:jobs a 1", "HSET register:user a 1"],
+        )
+        .await?;
+        write_lines(&mut client, &lists).await?;
         let before_flush = self.state().await;
-        write(&mut client, &[b"FLUSHALL"]).await?;
-        write(&mut client, &[b"SET", b"register:1", b"new"]).await?;
-        // The tool skips a key that SET has written. The node must protect this one.
-        write(&mut client, &[b"SETRANGE", b"register:2", b"0", b"new"]).await?;
-        // This element differs from the old ones (known problem `undo-drops-data`).
-        write(&mut client, &[b"RPUSH", b"merged", b"3"]).await?;
-        let value = vec![b'x'; (before_flush.settings().maxmemory() / 4 / NEW_KEYS) as usize];
-        for key in (0..NEW_KEYS).map(|number| format!("new:{number}")) {
-            write(&mut client, &[b"SET", key.as_bytes(), &value, b"EX", b"30"]).await?;
+        write_lines(&mut client, &["FLUSHALL", "SET register:1 new", "EXPIRE register:3 0"])
+            .await?;
+        write_lines(
+            &mut client,
+            &["RPUSH merged 1", "RPUSH emptied 1", "LREM emptied 0 1", "DEL deleted"],
+        )
+        .await?;
+        write_lines(&mut client, &["HSET register:jobs b 1", "HSET register:user b 1"]).await?;
+        let value = "x".repeat((before_flush.settings().maxmemory() / KEYS_PER_CACHE) as usize);
+        for number in 0..new_keys {
+            write_lines(&mut client, &[&format!("SET new:{number} {value} EX 30")]).await?;
         }
-        let before_undo = self.state().await;
+        // The tool cannot see this write, so the node must protect it.
+        write_lines(&mut client, &["EVAL return(redis.call('SET','register:2','new')) 0"]).await?;
+        let before = self.state().await;
+        let ((past, stats), is_repeated) = self.with_retry(async || self.undo().await).await?;
+        if past.revision() < before_flush.revision() {
+            return Err("the undo has rebuilt a state that is too old".into());
+        }
+        let kept = &["register:1", "register:2", "register:3", "deleted"];
+        let after = &self.state_after_load();
+        Ok(restore::Undo { past: &past, before: &before, after, kept, stats: &stats, is_repeated }
+            .check())
+    }
 
+    /// Returns the state before the last flush, and the report of its undo.
+    async fn undo(&self) -> StepResult<(StateMachine, ImportStats)> {
         let disk = self.image.copy().mount();
         let history = History::open(&disk, &|_| Ok(()))?;
-        let mut past = history.state_at(Point::BeforeFlush, None)?;
+        let past = history.state_at(Point::BeforeFlush, None)?;
+        let (writes, merged) =
+            (LaterWrites::read(&history, &past), vec![b"register:jobs".to_vec()]);
         let selection = PastSelection::new(
             KeyFilter::default(),
-            LaterWrites::read(&history, &mut past),
+            Arc::new(PastSource::new(&past.machine, LaterKeys::Undo { writes, merged })),
             connect().await?.status().await?,
-            (past.machine.last_stamp().wall_ms(), self.clock.wall_ms()),
+            self.clock.wall_ms(),
         );
         let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
-        let flush = past.position.index + 1;
-        let after_flush = replay(&self.recorder.observations[0].borrow().log, |_, machine| {
-            machine.applied_index() >= flush
-        });
-        let undone_flush = Some(flush);
+        let undone_flush = Some(past.position.index + 1);
         let options = CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
-        let left_out = load(&past.machine, Box::new(selection), options).await?;
-        let after_undo = self.state().await;
-        Ok(restore::check_undo(&before_flush, &after_flush, &before_undo, &after_undo, left_out))
+        let stats = load(&past.machine, Box::new(selection), options, None).await?;
+        Ok((past.machine, stats))
+    }
+
+    /// Runs a load that a fault may hit, and runs it again if it loses its connection. Returns
+    /// whether it did.
+    async fn with_retry<T>(&self, load: impl AsyncFn() -> StepResult<T>) -> StepResult<(T, bool)> {
+        self.has_begun_load.set(true);
+        let first = Box::pin(load()).await;
+        sleep(2 * PAUSE).await;
+        match first {
+            Err(error)
+                if matches!(
+                    error.downcast_ref(),
+                    Some(ImportError::ConnectionLost(_) | ImportError::NoReply(_))
+                ) =>
+            {
+                Ok((Box::pin(load()).await?, true))
+            }
+            result => Ok((result?, false)),
+        }
     }
 
     /// Returns the state of the node after a pause.
     async fn state(&self) -> StateMachine {
         sleep(PAUSE).await;
-        replay(&self.recorder.observations[0].borrow().log, |_, _| false)
+        self.state_at(u64::MAX)
+    }
+
+    fn state_at(&self, index: u64) -> StateMachine {
+        replay(&self.recorder.observations[0].borrow().log, |_, it| it.applied_index() >= index)
+    }
+
+    /// Returns the state after the entry that has ended the last load.
+    fn state_after_load(&self) -> StateMachine {
+        let last_running = Cell::new(0);
+        replay(&self.recorder.observations[0].borrow().log, |_, machine| {
+            if matches!(machine.load_phase(), Some(LoadPhase::Running(_))) {
+                last_running.set(machine.applied_index());
+            }
+            false
+        });
+        self.state_at(last_running.get() + 1)
     }
 }
 
-/// Writes a state to an RDB file, and loads the selected items as the tools do. Returns the number
-/// of keys that did not fit.
+/// Writes a state to an RDB file, and loads the selected items as the tools do. `maxmemory`
+/// replaces that setting of the file.
 async fn load(
     state: &StateMachine,
     selection: Box<dyn Selection>,
     options: CopyOptions,
-) -> StepResult<u64> {
+    maxmemory: Option<u64>,
+) -> StepResult<ImportStats> {
     let (mut file, mut steps, mut copier) = (Vec::new(), Vec::new(), connect().await?);
     write_state(state, &mut file)?;
     let files = &RedisFiles::rdb("backup.rdb".as_ref());
     let reader = FileReader { files, open: &|_| Ok(Box::new(&file[..])) };
     let target = copier.status().await?.clone();
-    let mut plan = reader.plan(selection, PlanDetail::Sizes(Some(&target)))?;
-    match options.when_full {
-        WhenFull::SkipKeys => plan.limit_to_free_memory(LoadMode::Merge, &target),
-        _ => plan.check_memory(&plan.apply_settings(target), false)?,
+    let keeps_data = options.existing == ExistingData::Keep;
+    let mut plan = reader.plan(selection, PlanDetail::Sizes(keeps_data.then_some(&target)))?;
+    if keeps_data {
+        plan.assign_rooms(&target);
+    } else {
+        plan.check_memory(&plan.apply_settings(target), false)?;
     }
-    reader.steps(Some(&plan), &mut |step| {
+    reader.steps(Some(&plan), &mut |mut step| {
+        if let (ImportStep::Item(RdbItem::Setting(text)), Some(bytes)) = (&mut step, maxmemory)
+            && text.starts_with(b"maxmemory ")
+        {
+            *text = format!("maxmemory {bytes}").into_bytes();
+        }
         steps.push(step);
         Ok(())
     })?;
     copier.begin(options).await?;
+    copier.stats.add_skipped(plan.found());
     for step in steps {
         copier.apply_step(step).await?;
     }
     copier.finish().await?;
-    Ok(copier.stats.unfitting_keys.count + copier.stats.unfitting_queues.count)
+    Ok(copier.stats)
 }
 
 async fn connect() -> StepResult<Copier> {
-    let stream = Box::new(ClientStream::connect(1).await?);
-    let mut copier = Copier::new(stream);
+    let stream = Box::new(ClientStream::connect(1).await.map_err(ImportError::ConnectionLost)?);
+    let mut copier = Copier::new(stream, Some(Duration::from_secs(5)));
     copier.wait_until_serving().await?;
     Ok(copier)
 }
 
-async fn write(client: &mut Client, args: &[&[u8]]) -> StepResult<()> {
-    let outcome = client.call(Request::Command(args.iter().map(|it| it.to_vec()).collect())).await;
-    if outcome.reply().is_some_and(|it| *it == Value::ok() || matches!(it, Value::Int(_))) {
-        Ok(())
-    } else {
-        Err(outcome.readable().into())
+async fn write_lines(client: &mut Client, lines: &[&str]) -> StepResult<()> {
+    for line in lines {
+        let outcome = client.call(Request::Command(line.split(' ').map(Vec::from).collect())).await;
+        if !outcome.reply().is_some_and(|it| *it == Value::ok() || matches!(it, Value::Int(_))) {
+            return Err(outcome.readable().into());
+        }
     }
+    Ok(())
 }

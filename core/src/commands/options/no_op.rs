@@ -31,12 +31,11 @@ pub(in crate::commands) fn nothing_to_move(
     view.key_info(args.next_arg()?).is_none().then_some(Reply::Nil)
 }
 
-/// The no-op check for DEL and UNLINK: replies 0 if none of the keys exists. After a flush the
-/// command is logged anyway, so that an undo does not bring these keys back.
+/// The no-op check for DEL and UNLINK: replies 0 if none of the keys exists.
 pub(in crate::commands) fn nothing_to_delete(
     view: &View<'_>,
     mut args: Args<'_>,
 ) -> Option<Reply<'static>> {
     let is_missing = |key: &&[u8]| view.key_info(key).is_none();
-    (!view.was_flushed() && args.rest().iter().all(is_missing)).then_some(Reply::Int(0))
+    args.rest().iter().all(is_missing).then_some(Reply::Int(0))
 }

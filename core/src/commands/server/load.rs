@@ -15,13 +15,13 @@ use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
 };
-use crate::state::load::{LoadMode, LoadPhase, PartKind, decode_records};
+use crate::state::load::{LoadPhase, LoadRoom, PartKind, decode_records};
 use crate::state::settings::unknown_setting_error;
 use crate::state::tables::indexes::index_definitions;
 use crate::txn::load::{self, RunningLoad};
 use crate::txn::{Handler, Txn, View};
 
-const FLAGS: Flags = flags!(ADMIN | NO_SCRIPT | NO_MULTI | NO_EVICT);
+const FLAGS: Flags = flags!(ADMIN | NO_SCRIPT | NO_MULTI);
 
 const INVALID_RECORDS: ReplyError = ReplyError::from_static(
     "ERR the records are malformed; nothing was stored. Use the tool of the node's release",
@@ -53,7 +53,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             flags: FLAGS.union(Flags::BEGINS_LOAD),
             categories: categories!(WRITE),
             handler: Handler::Write(begin),
-            summary: "Starts a restore or an import on this connection.",
+            summary: "Starts a restore or an import on this connection, which then gets a push message for each evicted key.",
             syntax: "[POSTPONE]",
             since: "0.1.0",
             complexity: "O(1)",
@@ -83,18 +83,6 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             complexity: "O(1)",
         },
         CommandSpec {
-            name: "LOAD|EVICT",
-            arity: Arity::Exactly(3),
-            keys: Keys::None,
-            flags: FLAGS,
-            categories: categories!(WRITE),
-            handler: Handler::Write(evict),
-            summary: "Evicts keys until a load has room for count bytes, and returns them.",
-            syntax: "count",
-            since: "0.1.0",
-            complexity: "O(N) for N evicted keys",
-        },
-        CommandSpec {
             name: "LOAD|FLUSH",
             arity: Arity::Exactly(2),
             keys: Keys::None,
@@ -108,13 +96,13 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
         },
         CommandSpec {
             name: "LOAD|KEYS",
-            arity: Arity::Exactly(5),
+            arity: Arity::Exactly(4),
             keys: Keys::None,
             flags: FLAGS,
             categories: categories!(WRITE),
             handler: Handler::Write(keys),
-            summary: "Stores those keys of a batch that fit into memory.",
-            syntax: "<REPLACE | KEEP | MERGE> excess records",
+            summary: "Stores a batch of keys, and returns the outcome for each.",
+            syntax: "<EVICT | RETAIN | excess> records",
             since: "0.1.0",
             complexity: "O(N*log(N)) in the size of the values",
         },
@@ -132,13 +120,13 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
         },
         CommandSpec {
             name: "LOAD|PART",
-            arity: Arity::Exactly(7),
+            arity: Arity::Exactly(6),
             keys: Keys::None,
             flags: FLAGS,
             categories: categories!(WRITE),
             handler: Handler::Write(part),
             summary: "Stores a part of a large value. The key appears with the last part.",
-            syntax: "<REPLACE | KEEP | MERGE> excess index <CHUNK | MORE | LAST> record",
+            syntax: "<EVICT | RETAIN | excess> index <CHUNK | MORE | LAST> record",
             since: "0.1.0",
             complexity: "O(N*log(N)) in the size of the part",
         },
@@ -183,15 +171,6 @@ fn end(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     abort(tx, args)
 }
 
-/// Replies with the database, the name and the size in bytes of each key.
-fn evict(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (_subcommand, needed) = (args.bytes()?, non_negative("count", args.int()?)?);
-    let keys = RunningLoad::of(tx)?.evict(needed).into_iter().flat_map(|(db, key, bytes)| {
-        [Reply::Int(db as i64), Reply::bulk_owned(key), Reply::Int(bytes as i64)]
-    });
-    Ok(Reply::Array(keys.collect()))
-}
-
 /// With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the file that is
 /// being restored. The databases are therefore flushed one by one.
 fn flush(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
@@ -202,16 +181,15 @@ fn flush(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::Ok)
 }
 
-/// Parses the subcommand, the mode and the excess.
-fn options(args: &mut Args<'_>) -> Result<(LoadMode, i64)> {
-    let modes = [LoadMode::Replace, LoadMode::Keep, LoadMode::Merge].map(|it| (it.name(), it));
+/// Parses the subcommand and the room.
+fn room(args: &mut Args<'_>) -> Result<LoadRoom> {
     args.bytes()?;
-    Ok((args.consume_one_of(&modes).ok_or(ReplyError::SYNTAX)?, args.int()?))
+    LoadRoom::parse(args.bytes()?).ok_or(ReplyError::SYNTAX)
 }
 
 fn keys(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (options, budget) = (options(&mut args)?, tx.budget());
-    let mut loader = RunningLoad::of(tx)?.keys(options);
+    let (room, budget) = (room(&mut args)?, tx.budget());
+    let mut loader = RunningLoad::of(tx)?.keys(room);
     let records = decode_records(args.bytes()?, &budget).ok_or(INVALID_RECORDS)?;
     if !records.iter().all(|(header, _)| loader.owns(header.key)) {
         return Err(KEY_OF_OTHER_SHARD);
@@ -222,6 +200,7 @@ fn keys(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         let next = next.iter().take_while(|_| !budget.is_exceeded());
         outcomes.extend(next.map(|(header, value)| loader.store(header, value) as u8));
     }
+    loader.finish();
     Ok(Reply::bulk_owned(outcomes))
 }
 
@@ -231,15 +210,17 @@ fn note(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
 
 fn part(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let kinds = [PartKind::Chunk, PartKind::More, PartKind::Last].map(|it| (it.name(), it));
-    let (options, number) = (options(&mut args)?, non_negative("index", args.int()?)?);
+    let (room, number) = (room(&mut args)?, non_negative("index", args.int()?)?);
     let (kind, budget) = (args.consume_one_of(&kinds).ok_or(ReplyError::SYNTAX)?, tx.budget());
-    let mut loader = RunningLoad::of(tx)?.keys(options);
+    let mut loader = RunningLoad::of(tx)?.keys(room);
     let records = decode_records(args.bytes()?, &budget);
     let Some([(header, bytes)]) = records.as_deref() else { return Err(INVALID_RECORDS) };
     if !loader.owns(header.key) {
         return Err(KEY_OF_OTHER_SHARD);
     }
-    Ok(Reply::bulk_owned([loader.store_part(header, (number, kind), bytes) as u8]))
+    let outcome = loader.store_part(header, (number, kind), bytes);
+    loader.finish();
+    Ok(Reply::bulk_owned([outcome as u8]))
 }
 
 /// Replies with a map of strings. Sizes are in bytes, and are empty if there is no limit.
@@ -263,10 +244,16 @@ fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
         view.work().add_instructions(bytes as u64);
         indexes.push(command[1..].iter().map(|arg| quoted(arg)).collect::<Vec<_>>().join(&b' '));
     }
+    let flag = |is_set: bool| if is_set { "yes" } else { "no" }.to_string();
+    let is_evicting =
+        state.exceeds_limit() && state.candidate_bytes() > 0 && !state.retains_excess();
     let own = [
         ("phase", phase.to_string()),
         ("cluster-id", format!("{:032x}", state.cluster_id())),
         ("keys", keys.to_string()),
+        ("has-had-keys", flag(state.has_had_keys())),
+        ("has-users", flag(!state.users().have_only_requirepass())),
+        ("evicting", flag(is_evicting)),
         ("used", state.used_bytes().to_string()),
         ("limit", size(state.memory_limit())),
         ("capacity", size(state.gateways.min_capacity())),

@@ -282,8 +282,9 @@ fn check_first_shard(state: &State) -> Result<()> {
 
 /// Returns whether the state has nothing that names or creates a key.
 fn is_empty(state: &State) -> bool {
-    let tables = [TableId::QueueRules, TableId::Feeds, TableId::Load];
+    let tables = [TableId::QueueRules, TableId::Feeds];
     state.databases_with_data().is_empty()
+        && state.load_phase().is_none()
         && state.waiters.used_bytes() == 0
         && tables.into_iter().all(|table| state.tables.get(table).is_empty())
 }

@@ -25,6 +25,7 @@ use protection::{Protection, ProtectionLimits};
 use super::notify::{EventClass, notify};
 use super::settings::InvalidSettingValue;
 use super::tables::indexes::room_for_backfills;
+use super::tables::load::is_excess_retained;
 use super::{Replicated, State};
 use crate::base::budget::NAME_COPIES;
 use crate::base::canary::{Canary, is_injected};
@@ -243,6 +244,14 @@ impl Replicated {
     /// Returns whether the data exceeds its limit and the policy allows eviction.
     pub fn exceeds_limit(&self) -> bool {
         self.evicts() && self.memory_limit().is_some_and(|limit| self.used_bytes() > limit)
+    }
+
+    /// Returns whether the leader evicts nothing for the limit, because the data has not grown
+    /// since a load and is within the slack (see [`super::load::LoadRoom::Retain`]).
+    pub fn retains_excess(&self) -> bool {
+        is_excess_retained(self)
+            && !self.has_unfinished_index()
+            && Some(self.used_bytes().saturating_sub(self.memory_slack())) <= self.memory_limit()
     }
 
     /// Returns whether writes are being rejected solely because all eviction candidates are

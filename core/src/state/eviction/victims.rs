@@ -11,6 +11,7 @@ use crate::base::rng::Rng;
 use crate::keyspace::Location;
 use crate::keyspace::classes::{ClassSet, EvictionClass};
 use crate::state::State;
+use crate::state::load::deadlines::PostponedDeadlines;
 
 /// The number of keys that are sampled for each expected victim.
 const SAMPLES_PER_VICTIM: usize = 10;
@@ -47,9 +48,9 @@ struct Sample {
 }
 
 impl Sample {
-    /// If the best keys have the score `unknown`, which says nothing about their use, prefers the half
-    /// of them that was written first. The oldest keys of a full cache have survived because they are
-    /// read, so the exact order of writes would be worse than chance.
+    /// If the best keys have the score `unknown`, which says nothing about their use, prefers the
+    /// half of them that was written first. The oldest keys of a full cache have survived because
+    /// they are read, so the exact order of writes would be worse than chance.
     fn with_older_half_first(self, state: &State, unknown: u64) -> Self {
         if self.candidates.peek().is_none_or(|best| best.score != unknown) {
             return self;
@@ -209,6 +210,13 @@ impl<'a> VictimSearch<'a> {
                 let (score, tie_breaker) = rank(location, data.lru_word());
                 candidates.push(Candidate { score, tie_breaker, location });
             });
+        // During an import, an expired key is needed only if a later command extends it.
+        let postponed = PostponedDeadlines::of(self.state);
+        if postponed.start().is_some() {
+            let deadline = |it: &Candidate| self.state.keyspace.item(it.location).record.expires_at;
+            let expired = candidates.iter_mut().filter(|it| postponed.has_passed(deadline(it)));
+            expired.for_each(|it| it.score = u64::MAX);
+        }
         if matches!(self.chooser, Chooser::AllReplicas { .. }) {
             self.state.work().search(count);
             self.state.work().scan_slots(skipped);

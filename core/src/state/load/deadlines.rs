@@ -9,7 +9,7 @@
 //! them in ascending order. A restored deadline falls behind the position, and is not visited again.
 
 use crate::base::cost::DUE_WORK_MAX;
-use crate::base::stamp::{NEVER, Now, WallOffset};
+use crate::base::stamp::{NEVER, Now, UnixMillis, WallOffset};
 use crate::state::tables::load::{Load, LoadPhase, UnfinishedHash, current_load, put_load};
 use crate::state::{Replicated, State};
 use crate::types::value::Value;
@@ -35,6 +35,12 @@ impl PostponedDeadlines {
     /// Returns the log time from which deadlines are postponed, or `None` if none is.
     pub(crate) fn start(self) -> Option<u64> {
         (self.from != NEVER).then_some(self.from)
+    }
+
+    /// Returns whether a key with this deadline exists only because the deadline is postponed.
+    pub(crate) fn has_passed(self, deadline: u64) -> bool {
+        (self.from..NEVER).contains(&deadline)
+            && UnixMillis(deadline.saturating_sub(POSTPONE_MS)) <= self.now.time
     }
 
     /// Returns the time of the state, with the offset that gives the true Unix time of `deadline`.

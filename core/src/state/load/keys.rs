@@ -1,10 +1,10 @@
-//! Stores loaded keys. A key that does not fit is left out, and nothing is evicted for it.
+//! Stores loaded keys. As after any other write, the leader evicts keys if they exceed the limit.
 
 use alloc::borrow::Cow;
 use alloc::rc::Rc;
 
 use super::deadlines::POSTPONE_MS;
-use super::{KeyHeader, LoadMode, LoadOutcome, PartKind, merge};
+use super::{KeyHeader, KeyUsage, LoadMode, LoadOutcome, LoadRoom, PartKind, compare, merge};
 use crate::base::budget::{EDIT_BYTES, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
@@ -16,8 +16,8 @@ use crate::rdb::RdbDecoder;
 use crate::spec::Categories;
 use crate::state::State;
 use crate::state::notify::notify_loaded;
-use crate::state::tables::load::{Load, put_load};
-use crate::types::value::{ItemRef, KeyRole, Record, STRING_BYTES_MAX, TypeName, Value};
+use crate::state::tables::load::{Load, put_load, retain_excess};
+use crate::types::value::{ItemRef, KeyRole, Record, STRING_BYTES_MAX, TypeName, Value, ValueRef};
 
 /// The keys of [`STAGING_DB`]: the decoded parts of a value, and the chunks of its next part.
 const VALUE: &[u8] = b"{}v";
@@ -26,7 +26,7 @@ const CHUNKS: &[u8] = b"{}c";
 /// pages of a longer one are never touched.
 const COPIED_STRING_BYTES_MAX: usize = 2 << 20;
 
-/// The result of a step. The error is the reason why the key is left out.
+/// The result of a step. The error is the reason why the key is not stored.
 type Step<T> = Result<T, LoadOutcome>;
 
 /// Deletes what has arrived of a large value.
@@ -36,31 +36,36 @@ pub(super) fn discard_parts(state: &mut State) {
     }
 }
 
+/// Checks that the key may be created.
+fn check_missing(header: &KeyHeader<'_>) -> Step<()> {
+    (header.mode != LoadMode::CompareOnly).then_some(()).ok_or(LoadOutcome::Unmerged)
+}
+
 /// Stores the records of one command. If the request's budget is exceeded, the outcomes mean
 /// nothing, because the request is rolled back.
 pub(crate) struct KeyLoader<'a> {
     state: &'a mut State,
     load: Load,
     db: usize,
-    mode: LoadMode,
-    /// The bytes by which the data may exceed its limit. If negative, that much must stay free.
-    excess: i64,
+    room: LoadRoom,
 }
 
 impl<'a> KeyLoader<'a> {
-    pub(crate) fn new(
-        state: &'a mut State,
-        mut load: Load,
-        db: usize,
-        (mode, excess): (LoadMode, i64),
-    ) -> Self {
-        let mode = if is_injected(Canary::UndoOverwrites) { LoadMode::Replace } else { mode };
-        let excess = if is_injected(Canary::LoadIgnoresLimit) { i64::MAX } else { excess };
+    pub(crate) fn new(state: &'a mut State, mut load: Load, db: usize, room: LoadRoom) -> Self {
+        let is_ignored = is_injected(Canary::LoadIgnoresLimit) && room != LoadRoom::Retain;
+        let room = if is_ignored { LoadRoom::UNLIMITED } else { room };
         if !load.has_written(db) {
             load.record_write(db);
             put_load(state, &load);
         }
-        Self { state, load, db, mode, excess }
+        Self { state, load, db, room }
+    }
+
+    /// Ends the command.
+    pub(crate) fn finish(self) {
+        if self.room == LoadRoom::Retain && self.state.exceeds_limit() {
+            retain_excess(self.state);
+        }
     }
 
     /// Returns whether `key` may be stored here, and not on another shard.
@@ -75,10 +80,8 @@ impl<'a> KeyLoader<'a> {
 
     /// Stores a key whose value is whole.
     pub(crate) fn store(&mut self, header: &KeyHeader<'_>, encoded: &[u8]) -> LoadOutcome {
-        let stored = self.admit(header).and_then(|later| {
-            let value = self.decode(encoded, false)?;
-            self.store_value(header, value, later.as_ref())
-        });
+        let value = self.admit(header).and_then(|()| self.decode(encoded, false));
+        let stored = value.and_then(|value| self.store_value(header, value));
         stored.unwrap_or_else(|outcome| outcome)
     }
 
@@ -90,13 +93,14 @@ impl<'a> KeyLoader<'a> {
         encoded: &[u8],
     ) -> LoadOutcome {
         if number == 0 {
-            self.load.later_rank = 0;
             discard_parts(self.state);
         }
         // Commands are pipelined, so the parts after a refused one still arrive.
-        let is_next = number == 0 || number == self.load.next_part;
-        let stored =
-            if is_next { self.add_part(header, kind, encoded) } else { Err(LoadOutcome::Invalid) };
+        let admitted = match number {
+            0 => self.admit(header),
+            _ => (number == self.load.next_part).then_some(()).ok_or(LoadOutcome::Invalid),
+        };
+        let stored = admitted.and_then(|()| self.add_part(header, kind, encoded));
         self.load.next_part = if stored.is_ok() && kind != PartKind::Last { number + 1 } else { 0 };
         if self.load.next_part == 0 {
             discard_parts(self.state);
@@ -117,7 +121,8 @@ impl<'a> KeyLoader<'a> {
         })
     }
 
-    /// Returns the deadline to store. A merged queue keeps the one that clients have set since.
+    /// Returns the deadline to store. A merged collection keeps the one that clients have set
+    /// since.
     fn stored_deadline(&self, header: &KeyHeader<'_>, later: Option<&Value>) -> u64 {
         let existing = later.and_then(|_| self.existing(header.key));
         existing.map_or_else(|| self.deadline(header), |(_, it)| it.record.expires_at)
@@ -127,28 +132,68 @@ impl<'a> KeyLoader<'a> {
         self.state.keyspace.live(self.db, key, self.state.stamp.time.0)
     }
 
-    /// Checks the expiry time and the existing key. Returns the queue to merge with, if any.
-    fn admit(&self, header: &KeyHeader<'_>) -> Step<Option<Value>> {
-        if self.deadline(header) <= self.state.stamp.time.0 {
-            return Err(LoadOutcome::Expired);
+    fn check_deadline(&self, header: &KeyHeader<'_>) -> Step<()> {
+        (self.deadline(header) > self.state.stamp.time.0).then_some(()).ok_or(LoadOutcome::Expired)
+    }
+
+    /// Checks what can be decided without the loaded value.
+    fn admit(&self, header: &KeyHeader<'_>) -> Step<()> {
+        self.check_deadline(header)?;
+        if header.digest == 0 || header.mode == LoadMode::Merge {
+            return Ok(());
         }
-        if self.mode == LoadMode::Replace {
-            return Ok(None);
+        let Some((_, ItemRef { record, .. })) = self.existing(header.key) else {
+            return check_missing(header);
+        };
+        self.state.work().add_bytes(record.value.flat_bytes().len());
+        if (record.expires_at, compare::digest(record.value))
+            == (self.deadline(header), header.digest)
+        {
+            return Err(LoadOutcome::Equal);
         }
-        let Some((_, ItemRef { record, .. })) = self.existing(header.key) else { return Ok(None) };
-        let has_ttl = record.expires_at != NEVER || header.expires_at.is_some();
-        let is_merged = self.mode == LoadMode::Merge
-            && match record.value.type_name() {
-                TypeName::Hash => header.has_consumers,
-                other => other.is_queue() && (header.has_consumers || !has_ttl),
-            };
-        is_merged.then(|| Some(record.value.to_value())).ok_or(LoadOutcome::Kept)
+        (header.mode != LoadMode::Keep).then_some(()).ok_or(LoadOutcome::Kept)
+    }
+
+    /// Checks whether `value` is stored, given the existing key. Returns the collection to merge
+    /// with, if any.
+    fn check_existing(&self, header: &KeyHeader<'_>, value: &Value) -> Step<Option<Value>> {
+        let Some((_, ItemRef { record, .. })) = self.existing(header.key) else {
+            return check_missing(header).map(|()| None);
+        };
+        let (work, has_same_ttl) = (self.state.work(), record.expires_at == self.deadline(header));
+        // The time that a stored hash remembers differs between replicas.
+        let hash = record.value.as_ttl_hash().map(|_| {
+            let mut hash = record.value.to_value();
+            hash.set_now(self.state.stamp.time.0);
+            hash
+        });
+        hash.as_ref().map_or(record.value, ValueRef::External).with_value(|existing| {
+            match header.mode {
+                _ if is_injected(Canary::UndoOverwrites) => Ok(None),
+                LoadMode::Merge => {
+                    merge::check(value, existing, self.state).map(|()| Some(existing.clone()))
+                }
+                _ if has_same_ttl && compare::is_equal(value, existing, work) => {
+                    Err(LoadOutcome::Equal)
+                }
+                LoadMode::Replace => Ok(None),
+                LoadMode::Compare | LoadMode::CompareOnly
+                    if !compare::is_subset(value, existing, work) =>
+                {
+                    Err(LoadOutcome::Unmerged)
+                }
+                _ => Err(LoadOutcome::Kept),
+            }
+        })
     }
 
     /// Checks that the data can grow by `bytes`, apart from those that replacing `key` frees.
     fn check_room(&self, bytes: u64, key: Option<&[u8]>) -> Step<()> {
-        let Some(limit) = self.state.memory_limit() else { return Ok(()) };
-        let limit = limit.saturating_add_signed(self.excess);
+        let limit = match (self.state.memory_limit(), self.room) {
+            (None, _) | (_, LoadRoom::Retain) => return Ok(()),
+            (Some(limit), LoadRoom::Evict) => limit.saturating_add(self.state.candidate_bytes()),
+            (Some(limit), LoadRoom::UpTo(excess)) => limit.saturating_add_signed(excess),
+        };
         let shortfall = (self.state.used_bytes() + bytes).saturating_sub(limit);
         let freed = || key.and_then(|key| self.existing(key)).map_or(0, |(_, it)| it.used_bytes());
         (shortfall == 0 || shortfall <= freed()).then_some(()).ok_or(LoadOutcome::NoRoom)
@@ -161,18 +206,13 @@ impl<'a> KeyLoader<'a> {
             .ok_or(LoadOutcome::Invalid)
     }
 
-    fn store_value(
-        &mut self,
-        header: &KeyHeader<'_>,
-        mut value: Value,
-        later: Option<&Value>,
-    ) -> Step<LoadOutcome> {
-        if let Some(later) = later {
-            merge::check(&value, later, self.state)?;
+    fn store_value(&mut self, header: &KeyHeader<'_>, mut value: Value) -> Step<LoadOutcome> {
+        let later = self.check_existing(header, &value)?;
+        if let Some(later) = &later {
             merge::add_later(&mut value, later, header.grows_right);
         }
         let (key, record) =
-            (header.key, Record::new(value, self.stored_deadline(header, later), 0));
+            (header.key, Record::new(value, self.stored_deadline(header, later.as_ref()), 0));
         let bytes = ItemRef { key, record: record.as_ref() }.used_bytes();
         if self.check_room(bytes, Some(key)).is_err()
             && self.existing(key).is_none_or(|(_, it)| it.used_bytes() < bytes)
@@ -206,7 +246,12 @@ impl<'a> KeyLoader<'a> {
         if let Some(role) = role.or_else(|| header.has_consumers.then_some(KeyRole::POPPED)) {
             self.state.add_role(self.locate(self.db, header.key), role);
         }
-        if let Some(usage) = header.usage.filter(|_| !merged) {
+        if let Some(mut usage) = header.usage.filter(|_| !merged) {
+            // The idle times of a file refer to one moment, however long the load takes.
+            if let KeyUsage::Idle(seconds) = &mut usage {
+                let elapsed_ms = self.state.stamp.time.0.saturating_sub(self.load.started_at);
+                *seconds = seconds.saturating_add(elapsed_ms / 1000);
+            }
             self.state.set_restored_usage(self.db, header.key, usage);
         }
         notify_loaded(self.state, self.db, header.key);
@@ -223,11 +268,11 @@ impl<'a> KeyLoader<'a> {
         kind: PartKind,
         bytes: &[u8],
     ) -> Step<LoadOutcome> {
-        let later = self.admit(header)?;
         if kind == PartKind::Chunk {
             self.append(CHUNKS, bytes)?;
             return self.check_room(0, None).map(|()| LoadOutcome::Stored);
         }
+        self.check_deadline(header)?;
         let encoded = self.take_chunks(bytes)?;
         if let Some(location) = self.state.keyspace.find(STAGING_DB, VALUE) {
             if !is_injected(Canary::LoadDropsLastPart) || kind != PartKind::Last {
@@ -236,31 +281,15 @@ impl<'a> KeyLoader<'a> {
         } else {
             let value = self.decode(&encoded, kind == PartKind::More)?;
             if kind == PartKind::Last {
-                return self.store_value(header, value, later.as_ref());
-            }
-            if let Some(later) = &later
-                && self.skips_part(&value, later)?
-            {
-                return Ok(LoadOutcome::Stored);
+                return self.store_value(header, value);
             }
             self.state.set(STAGING_DB, VALUE, value, NEVER);
         }
         self.check_room(0, None)?;
         if kind == PartKind::Last {
-            return self.publish(header, later.as_ref());
+            return self.publish(header);
         }
         Ok(LoadOutcome::Stored)
-    }
-
-    /// Returns whether the later queue already has a leading part of the old one. A repeated undo
-    /// then needs no room for a second copy.
-    fn skips_part(&mut self, part: &Value, later: &Value) -> Step<bool> {
-        if part.type_name() != later.type_name() || part.type_name() == TypeName::Stream {
-            merge::check(part, later, self.state)?;
-        }
-        let next = merge::find_part(part, later, self.load.later_rank as usize, self.state);
-        self.load.later_rank = next.unwrap_or(0) as u64;
-        Ok(next.is_some())
     }
 
     fn reserve(&self, bytes: usize) -> Step<()> {
@@ -320,22 +349,22 @@ impl<'a> KeyLoader<'a> {
     }
 
     /// Moves the whole value from the staging database to its key.
-    fn publish(&mut self, header: &KeyHeader<'_>, later: Option<&Value>) -> Step<LoadOutcome> {
+    fn publish(&mut self, header: &KeyHeader<'_>) -> Step<LoadOutcome> {
         let location = self.locate(STAGING_DB, VALUE);
         let value = self.state.keyspace.item(location).record.value;
         if let Some(text) = value.as_string().filter(|it| it.len() <= COPIED_STRING_BYTES_MAX) {
             self.reserve(text.len())?;
             let copy = Value::string(text);
             self.state.remove(location);
-            return self.store_value(header, copy, later);
+            return self.store_value(header, copy);
         }
-        if let Some(later) = later {
-            value.with_value(|value| merge::check(value, later, self.state))?;
+        let later = value.with_value(|value| self.check_existing(header, value))?;
+        if let Some(later) = &later {
             let merge = |value: &mut Value| merge::add_later(value, later, header.grows_right);
             self.state.change(location, |value| (merge(value), true));
         }
         let keys = self.state.key_count(self.db);
-        self.state.set_deadline(location, self.stored_deadline(header, later));
+        self.state.set_deadline(location, self.stored_deadline(header, later.as_ref()));
         let name_bytes = header.key.len().saturating_sub(VALUE.len());
         self.check_room(name_bytes as u64, Some(header.key))?;
         self.state.rename(location, self.db, header.key);

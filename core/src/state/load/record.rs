@@ -4,30 +4,68 @@
 //! and the bytes that follow a key's name in an RDB file.
 
 use alloc::vec::Vec;
+use core::fmt;
 
 use super::KeyUsage;
 use crate::base::budget::Budget;
+use crate::base::number::parse_int;
 use crate::state::tables::codec::{FieldReader, FieldWriter};
 
-/// What a load does with a key that the target already has.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// What a load does if the target has another value for a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LoadMode {
     /// The loaded value replaces it.
+    #[default]
     Replace,
     /// It is left unchanged.
     Keep,
-    /// As `Keep`, but a list, sorted set or stream also gets the loaded elements if neither value
-    /// has a TTL. With [`KeyHeader::has_consumers`], TTLs are allowed, and so is a hash.
+    /// It gets the loaded elements, if both are collections of the same type.
     Merge,
+    /// It is left unchanged. The outcome tells whether it has all loaded fields or members.
+    Compare,
+    /// Like `Compare`, but a missing key stays missing.
+    CompareOnly,
 }
 
 impl LoadMode {
-    /// Returns the keyword in the command.
-    pub const fn name(self) -> &'static str {
+    const ALL: [Self; 5] =
+        [Self::Replace, Self::Keep, Self::Merge, Self::Compare, Self::CompareOnly];
+}
+
+/// The memory that the keys of a command may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum LoadRoom {
+    /// The free memory, and as much as eviction can free.
+    #[default]
+    Evict,
+    /// The memory up to the limit plus this many bytes. If negative, that much stays free.
+    UpTo(i64),
+    /// Like [`Self::UNLIMITED`], but a small excess is evicted only when the data grows. This is
+    /// for the backup of a full node, which is above its limit while eviction catches up.
+    Retain,
+}
+
+impl LoadRoom {
+    /// All memory of the node. The leader evicts the excess if the policy allows it.
+    pub const UNLIMITED: Self = Self::UpTo(i64::MAX);
+
+    /// The inverse of `to_string`.
+    pub(crate) fn parse(argument: &[u8]) -> Option<Self> {
+        let is = |name: &[u8]| argument.eq_ignore_ascii_case(name);
+        match parse_int(argument) {
+            None if is(b"EVICT") => Some(Self::Evict),
+            None if is(b"RETAIN") => Some(Self::Retain),
+            excess => excess.map(Self::UpTo),
+        }
+    }
+}
+
+impl fmt::Display for LoadRoom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Replace => "REPLACE",
-            Self::Keep => "KEEP",
-            Self::Merge => "MERGE",
+            Self::Evict => f.write_str("EVICT"),
+            Self::UpTo(excess) => write!(f, "{excess}"),
+            Self::Retain => f.write_str("RETAIN"),
         }
     }
 }
@@ -60,10 +98,14 @@ impl PartKind {
 pub enum LoadOutcome {
     /// It was stored.
     Stored = b's',
-    /// Its elements were added to an existing queue.
+    /// Its elements were added to an existing collection.
     Merged = b'm',
     /// The target keeps its own value.
     Kept = b'k',
+    /// The target already has this value and expiry time.
+    Equal = b'e',
+    /// It is a collection with elements that the target lacks, and was not merged.
+    Unmerged = b'u',
     /// Its expiry time has passed.
     Expired = b'x',
     /// It does not fit into memory.
@@ -75,9 +117,18 @@ pub enum LoadOutcome {
 impl LoadOutcome {
     /// Decodes one byte of a reply.
     pub fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Stored, Self::Merged, Self::Kept, Self::Expired, Self::NoRoom, Self::Invalid]
-            .into_iter()
-            .find(|outcome| *outcome as u8 == byte)
+        [
+            Self::Stored,
+            Self::Merged,
+            Self::Kept,
+            Self::Equal,
+            Self::Unmerged,
+            Self::Expired,
+            Self::NoRoom,
+            Self::Invalid,
+        ]
+        .into_iter()
+        .find(|outcome| *outcome as u8 == byte)
     }
 }
 
@@ -92,6 +143,11 @@ pub struct KeyHeader<'a> {
     pub usage: Option<KeyUsage>,
     /// The byte that marks a lock-like key or a queue, or 0 for any other key.
     pub role: u8,
+    /// What happens if the key exists.
+    pub mode: LoadMode,
+    /// The value's digest from [`super::large_value_digests`], or 0. It shows that a value is equal
+    /// before its parts take any memory.
+    pub digest: u64,
     /// For [`LoadMode::Merge`], whether new elements are pushed to the right end of this list.
     pub grows_right: bool,
     /// For [`LoadMode::Merge`], whether clients take jobs from this key.
@@ -112,9 +168,10 @@ impl RecordBatch {
             Some(KeyUsage::Unused(seconds)) => (3, seconds),
         };
         let (grows_right, has_consumers) = (header.grows_right.into(), header.has_consumers.into());
-        let flags = [usage_kind, header.role, grows_right, has_consumers, 0, 0, 0, 0];
+        let flags =
+            [usage_kind, header.role, grows_right, has_consumers, header.mode as u8, 0, 0, 0];
         self.0.bytes(header.key).number(header.expires_at.map_or(0, |at| at.max(1)));
-        self.0.number(u64::from_le_bytes(flags)).number(usage).bytes(value);
+        self.0.number(u64::from_le_bytes(flags)).number(usage).number(header.digest).bytes(value);
     }
 
     /// Takes the encoded records.
@@ -122,16 +179,16 @@ impl RecordBatch {
         self.0.finish()
     }
 
-    /// Returns the names of the keys in encoded records.
-    pub fn keys(records: &[u8]) -> impl Iterator<Item = &[u8]> {
+    /// Returns the headers of encoded records.
+    pub fn headers(records: &[u8]) -> impl Iterator<Item = KeyHeader<'_>> {
         let mut fields = FieldReader::new(records);
-        core::iter::from_fn(move || decode_record(&mut fields)).map(|(it, _)| it.key)
+        core::iter::from_fn(move || decode_record(&mut fields)).map(|(header, _)| header)
     }
 }
 
 fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a [u8])> {
     let (key, expires_at) = (fields.bytes()?, Some(fields.number()?).filter(|at| *at > 0));
-    let [usage_kind, role, grows_right, has_consumers, ..] = fields.number()?.to_le_bytes();
+    let [usage_kind, role, grows_right, has_consumers, mode, ..] = fields.number()?.to_le_bytes();
     let usage = match (usage_kind, fields.number()?) {
         (0, _) => None,
         (1, seconds) => Some(KeyUsage::Idle(seconds)),
@@ -140,7 +197,9 @@ fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a
         _ => return None,
     };
     let (grows_right, has_consumers) = (grows_right > 0, has_consumers > 0);
-    let header = KeyHeader { key, expires_at, usage, role, grows_right, has_consumers };
+    let (mode, digest) = (*LoadMode::ALL.get(usize::from(mode))?, fields.number()?);
+    let header =
+        KeyHeader { key, expires_at, usage, role, mode, digest, grows_right, has_consumers };
     Some((header, fields.bytes()?))
 }
 
@@ -150,7 +209,7 @@ pub(crate) fn decode_records<'a>(
     budget: &Budget,
 ) -> Option<Vec<(KeyHeader<'a>, &'a [u8])>> {
     /// The decoded record, and the slot entry and the undo record of its key.
-    const RECORD_BYTES: usize = 352;
+    const RECORD_BYTES: usize = 368;
     let (mut fields, mut records) = (FieldReader::new(bytes), Vec::new());
     while !fields.is_empty() {
         let record = decode_record(&mut fields)?;

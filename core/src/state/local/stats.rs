@@ -17,7 +17,7 @@ pub struct LookupCounts {
 /// The keys that FLUSHALL and FLUSHDB have removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FlushedKeys {
-    /// The number of keys.
+    /// The number of keys. A database that had only pending jobs counts as one key, their queue.
     pub count: u64,
     /// The sum of the digests of the flushed databases.
     pub digest: u128,
@@ -130,13 +130,13 @@ impl KeyspaceStats {
 
     pub(in crate::state) fn add_flushed(&mut self, db: usize, database: &Database, has_data: bool) {
         self.flushed_in_entry.push((db, has_data));
-        self.flushed.count += database.key_count() as u64;
+        self.flushed.count += database.key_count().max(1) as u64;
         self.flushed.digest = self.flushed.digest.wrapping_add(database.digest());
     }
 
     pub(in crate::state) fn undo_flushed(&mut self, database: &Database) {
         self.flushed_in_entry.pop();
-        self.flushed.count -= database.key_count() as u64;
+        self.flushed.count -= database.key_count().max(1) as u64;
         self.flushed.digest = self.flushed.digest.wrapping_sub(database.digest());
     }
 

@@ -270,16 +270,17 @@ impl State {
         })
     }
 
-    /// Empties a database. `has_data` is false if its keys are not worth restoring.
+    /// Empties a database. `has_data` is set if it has keys or pending jobs that are worth
+    /// restoring.
     pub(in crate::state) fn flush_keys(&mut self, db: usize, has_data: bool) {
         self.local.tracking.change_all(self.pending.undo.len());
         let keys = self.keyspace.db(db).key_count();
-        if keys == 0 {
+        if keys == 0 && !has_data {
             return;
         }
         self.mutate(|state| {
             let revision = state.touch();
-            state.local.stats.count_changes(keys as u64 - 1);
+            state.local.stats.count_changes(keys.saturating_sub(1) as u64);
             let old = Box::new(state.replicated.keyspace.flush(db, revision));
             state.local.stats.add_flushed(db, &old, has_data);
             state.local.lazy_free.record_allocation(DATABASE_FREE_COST, 0);

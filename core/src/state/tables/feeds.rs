@@ -12,6 +12,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::codec::{FieldReader, FieldWriter, decode_list, encode_list, key_in_db, split_db};
+use super::jobs::pending_jobs;
+use super::load::{is_excess_retained, retain_excess};
 use super::{TableId, add_to, can_hold, delete_row, put_row};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::coverage::{self, Mark};
@@ -221,7 +223,8 @@ fn stream_at<'s>(state: &'s Replicated, db: usize, key: &[u8]) -> Option<&'s Str
     item.record.value.as_collection().and_then(Stream::of)
 }
 
-/// Returns whether a database has any key besides feeds whose only entry records a flush.
+/// Returns whether a database has a pending job, or any key besides feeds whose only entry records
+/// a flush.
 pub(crate) fn holds_data(state: &Replicated, db: usize) -> bool {
     let feeds = all_feeds(state).filter(|feed| feed.db == db);
     let streams = feeds.filter_map(|feed| stream_at(state, db, feed.key));
@@ -230,6 +233,7 @@ pub(crate) fn holds_data(state: &Replicated, db: usize) -> bool {
         event.is_some_and(|(name, value)| *name == *b"event" && *value == *b"flush")
     });
     state.keyspace.db(db).key_count() > markers.count()
+        || pending_jobs(state).any(|job| job.db == db)
 }
 
 /// Returns how many bytes the entries of a feed may use. While memory is full, a feed does not
@@ -457,12 +461,17 @@ pub(in crate::state) fn append_feed_entries(state: &mut State) {
     for entry in core::mem::take(&mut state.request.feeds).entries {
         by_feed.entry(Arc::clone(&entry.feed)).or_default().push(entry);
     }
+    // The entry that records a restore must not get keys of that restore evicted.
+    let was_retained = is_excess_retained(state);
     for (key, entries) in by_feed {
         // The request may have deleted the feed.
         let row = state.tables.get(TableId::Feeds).get(&key).cloned();
         if let Some(feed) = row.as_ref().and_then(|row| Feed::decode(&key, &row.value)) {
             append_to_feed(state, feed, &entries);
         }
+    }
+    if was_retained {
+        retain_excess(state);
     }
 }
 

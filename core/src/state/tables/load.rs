@@ -1,4 +1,5 @@
-//! The row of the load that is running or has not ended cleanly (`state/load`).
+//! The row of the load that is running or has not ended cleanly (`state/load`), and the row that
+//! lets a restored backup stay above the memory limit.
 
 use alloc::vec::Vec;
 
@@ -7,6 +8,8 @@ use super::{TableId, delete_row, put_row};
 use crate::base::stamp::NEVER;
 use crate::state::pubsub::Subscriber;
 use crate::state::{Replicated, State};
+
+const RETAINED: &[u8] = b"retained";
 
 /// How far a restore, an undo or an import has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,8 +30,8 @@ pub(crate) struct Load {
     pub(in crate::state) had_feeds: bool,
     /// The number of the part that continues the partial value, or 0 if there is no such value.
     pub(in crate::state) next_part: u64,
-    /// In a merge, the rank in the later list up to which the skipped parts were found.
-    pub(in crate::state) later_rank: u64,
+    /// The log time at which the load began.
+    pub(in crate::state) started_at: u64,
     /// The databases that the load has written to, one bit for each number modulo 64.
     pub(in crate::state) databases: u64,
     /// Set while deadlines are postponed. Those below this log time have been restored.
@@ -67,7 +70,7 @@ pub(crate) fn current_load(state: &Replicated) -> Option<Load> {
         phase,
         had_feeds: fields.number()? == 1,
         next_part: fields.number()?,
-        later_rank: fields.number()?,
+        started_at: fields.number()?,
         databases: fields.number()?,
         postponed_from: fields.number().filter(|from| *from != NEVER),
         unfinished_hash: fields.number().and_then(|db| {
@@ -91,10 +94,30 @@ pub(in crate::state) fn put_load(state: &mut State, load: &Load) {
         LoadPhase::Ending => fields.number(1),
         LoadPhase::Interrupted => fields.number(2),
     };
-    fields.number(load.had_feeds.into()).number(load.next_part).number(load.later_rank);
+    fields.number(load.had_feeds.into()).number(load.next_part).number(load.started_at);
     fields.number(load.databases).number(load.postponed_from.unwrap_or(NEVER));
     if let Some(hash) = &load.unfinished_hash {
         fields.number(hash.db as u64).bytes(&hash.key).number(hash.postponed_from);
     }
     put_row(state, TableId::Load, b"", deadline, fields.finish());
+}
+
+/// Lets the data stay above its limit until it grows, or the limit changes.
+pub(in crate::state) fn retain_excess(state: &mut State) {
+    let limit = state.configured_limit().unwrap_or(0);
+    let row = FieldWriter::default().number(state.used_bytes()).number(limit).finish();
+    put_row(state, TableId::Load, RETAINED, NEVER, row);
+}
+
+/// Returns whether [`retain_excess`] is still in effect.
+pub(in crate::state) fn is_excess_retained(state: &Replicated) -> bool {
+    state.tables.get(TableId::Load).get(RETAINED).is_some_and(|row| {
+        let mut fields = FieldReader::new(&row.value);
+        Some(state.used_bytes()) <= fields.number() && state.configured_limit() == fields.number()
+    })
+}
+
+/// Ends the effect of [`retain_excess`].
+pub(crate) fn release_excess(state: &mut State) {
+    delete_row(state, TableId::Load, RETAINED);
 }

@@ -71,6 +71,8 @@ pub(crate) struct SnapshotHeader {
     pub(crate) created_at: u64,
     /// The Unix time in milliseconds at which the node saved or received the snapshot.
     pub(crate) saved_ms: u64,
+    /// Whether the snapshot came from another node, so that the log may have a gap before it.
+    pub(crate) is_received: bool,
     /// The length of the envelope, which is the offset of the state in the file.
     pub(crate) state_offset: u64,
 }
@@ -94,6 +96,8 @@ struct SnapshotMessage {
     position: SnapshotMetadata,
     #[prost(bytes, tag = "8")]
     member_list: Vec<u8>,
+    #[prost(bool, required, tag = "9")]
+    is_received: bool,
 }
 
 /// Returns the offset at which to write the state of a new snapshot file.
@@ -104,7 +108,15 @@ pub(crate) fn state_offset(meta: &SnapshotMeta) -> u64 {
 impl SnapshotHeader {
     /// Creates the header of a file that has yet to be written.
     pub(crate) fn new(meta: SnapshotMeta, storage_id: u128, group: u64, saved_ms: u64) -> Self {
-        let header = Self { meta, storage_id, group, created_at: 0, saved_ms, state_offset: 0 };
+        let header = Self {
+            meta,
+            storage_id,
+            group,
+            created_at: 0,
+            saved_ms,
+            is_received: false,
+            state_offset: 0,
+        };
         Self { state_offset: envelope_len(header.message().encoded_len()) as u64, ..header }
     }
 
@@ -119,6 +131,7 @@ impl SnapshotHeader {
             created_at: self.created_at,
             group: self.group,
             saved_ms: self.saved_ms,
+            is_received: self.is_received,
             bytes: self.meta.bytes,
             checksum: self.meta.checksum,
             position: SnapshotMetadata::from_meta(&self.meta),
@@ -136,12 +149,13 @@ impl SnapshotHeader {
     /// Decodes the body of an envelope.
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let stored = SnapshotMessage::decode(body).ok().filter(|it| it.bytes <= STATE_BYTES_MAX)?;
-        let SnapshotMessage { created_at, group, saved_ms, bytes, checksum, .. } = stored;
+        let SnapshotMessage { created_at, group, saved_ms, is_received, bytes, checksum, .. } =
+            stored;
         let mut meta = SnapshotMeta { bytes, checksum, ..stored.position.into_meta() };
         meta.membership.member_list = MemberList::decode(&stored.member_list)?;
         let (storage_id, state_offset) =
             (stored.storage_id.into(), envelope_len(body.len()) as u64);
-        Some(Self { meta, storage_id, group, created_at, saved_ms, state_offset })
+        Some(Self { meta, storage_id, group, created_at, saved_ms, is_received, state_offset })
     }
 }
 

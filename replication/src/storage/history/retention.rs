@@ -1,9 +1,12 @@
 //! Decides which obsolete files to keep as history. It does no I/O.
 //!
-//! A replay starts at a *base*: a snapshot, or the empty state before entry 1. The history is
-//! trimmed one base at a time, oldest first, and a segment is kept while a base needs it. The base
-//! before the last flush of each database is *protected*: unless it is too old, it is removed after
-//! all others. Among the protected bases, those of routine flushes are removed first.
+//! A replay starts at a *base*: a snapshot, or the empty state before entry 1. A snapshot is
+//! dropped if a replay from the previous base reaches it soon, so frequent saves cost no history.
+//! The history is trimmed one base at a time, oldest first, and a segment is kept while a base
+//! needs it.
+//!
+//! The base before the last flush of each database is *protected*: unless it is too old, it is
+//! removed after all others. Among the protected bases, those of routine flushes are removed first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +22,12 @@ use crate::types::{LastFlush, LogEntry};
 
 /// How many protected bases may exceed the default size limit.
 const PROTECTED_BASES_MAX: usize = 3;
+/// Two bases are far apart if the log between them has this fraction of the size limit, or if they
+/// differ by this fraction of the retention time. A trim then keeps most of the history.
+const SPACING_BYTES_DIVISOR: u64 = 3;
+const SPACING_TIME_DIVISOR: u32 = 2;
+/// Under a very high size limit, this much log is far enough. It bounds the time of a replay.
+const SPACING_BYTES_MAX: u64 = 1 << 30;
 
 /// The flushes that depend on each protected base, oldest first.
 type ProtectedBases = BTreeMap<u64, Vec<LastFlush>>;
@@ -66,6 +75,7 @@ enum LogStart {
 struct RetainedSnapshot {
     bytes: u64,
     saved_ms: u64,
+    is_received: bool,
 }
 
 struct RetainedSegment {
@@ -126,8 +136,8 @@ impl RetainedFiles {
 
     /// Adds a snapshot that still has its original name.
     pub(crate) fn add_snapshot(&mut self, header: &SnapshotHeader) {
-        let (bytes, saved_ms) = (header.file_bytes(), header.saved_ms);
-        self.snapshots.insert(header.meta.index, RetainedSnapshot { bytes, saved_ms });
+        let (bytes, &SnapshotHeader { saved_ms, is_received, .. }) = (header.file_bytes(), header);
+        self.snapshots.insert(header.meta.index, RetainedSnapshot { bytes, saved_ms, is_received });
         self.unrenamed.insert(snapshot_name(header.meta.index));
     }
 
@@ -169,8 +179,11 @@ impl RetainedFiles {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        let snapshots = self.snapshots.values().map(|snapshot| snapshot.bytes);
-        snapshots.chain(self.segments.values().map(|segment| segment.bytes)).sum()
+        self.snapshots.values().map(|snapshot| snapshot.bytes).sum::<u64>() + self.log_bytes()
+    }
+
+    fn log_bytes(&self) -> u64 {
+        self.segments.values().map(|segment| segment.bytes).sum()
     }
 
     pub(crate) fn summary(&self, current: &[SnapshotHeader]) -> HistorySummary {
@@ -184,9 +197,14 @@ impl RetainedFiles {
         HistorySummary { bytes: self.bytes(), oldest_ms, ..HistorySummary::default() }
     }
 
-    /// Drops what exceeds the limits, and the segments that no base needs. `tail_bytes` of the log
-    /// are kept only for lagging peers.
-    pub(crate) fn trim(&mut self, current: &[SnapshotHeader], tail_bytes: u64) -> Vec<String> {
+    /// Drops what exceeds the limits, and the files that no replay needs. The current log begins
+    /// with `first_segment`, and `tail_bytes` of it are kept only for lagging peers.
+    pub(crate) fn trim(
+        &mut self,
+        current: &[SnapshotHeader],
+        first_segment: u64,
+        tail_bytes: u64,
+    ) -> Vec<String> {
         let limits = self.policy.limits;
         if !limits.is_enabled() {
             return self.clear();
@@ -201,10 +219,12 @@ impl RetainedFiles {
         {
             dropped.extend(self.drop_base(base));
         }
+        dropped.extend(self.drop_close_snapshots(current, first_segment));
         dropped.extend(self.drop_segments(current, &ProtectedBases::new()));
         let bytes_max =
             limits.bytes_max.saturating_sub(if limits.is_auto { tail_bytes } else { 0 });
-        while self.bytes() > bytes_max {
+        let counted_bytes = if limits.is_auto { Self::log_bytes } else { Self::bytes };
+        while counted_bytes(self) > bytes_max {
             let may_exceed = (1..=PROTECTED_BASES_MAX).contains(&self.protected(current).len());
             match self.shrink_except_flush(current) {
                 Some(names) => dropped.extend(names),
@@ -213,6 +233,46 @@ impl RetainedFiles {
             }
         }
         dropped
+    }
+
+    /// Drops each snapshot that a short replay from the previous base can replace. A protected base
+    /// does not count as the previous one, because the log after its flush may be dropped first.
+    fn drop_close_snapshots(
+        &mut self,
+        current: &[SnapshotHeader],
+        first_segment: u64,
+    ) -> Vec<String> {
+        let last_missing = (0..first_segment).rfind(|it| !self.segments.contains_key(it));
+        let (protected, mut dropped, mut previous) = (self.protected(current), Vec::new(), None);
+        for base in self.bases().collect::<Vec<_>>() {
+            previous = previous.filter(|_| !self.snapshots[&base].is_received);
+            if protected.contains_key(&base) {
+                continue;
+            }
+            if previous.is_some_and(|previous| self.are_close(previous, base)) {
+                let replacement =
+                    self.bases().rfind(|it| *it < base).expect("there is a previous base");
+                self.end_times.insert(replacement, self.end_times[&base]);
+                dropped.extend(self.drop_base(base));
+            } else {
+                let first = self.segments_after(base).next();
+                previous = Some(base).filter(|_| first.is_none_or(|it| Some(it.0) > last_missing));
+            }
+        }
+        dropped
+    }
+
+    fn are_close(&self, base: u64, snapshot: u64) -> bool {
+        let base_ms = match (self.snapshots.get(&base), self.log_start) {
+            (Some(&RetainedSnapshot { saved_ms: ms, .. }), _) | (None, LogStart::At(ms)) => ms,
+            (None, _) => 0,
+        };
+        let elapsed_ms = self.snapshots[&snapshot].saved_ms.saturating_sub(base_ms);
+        let between = self.segments_after(base).take_while(|(_, reached)| *reached <= snapshot);
+        let bytes: u64 = between.map(|(segment, _)| self.segments[&segment].bytes).sum();
+        let HistoryLimits { retention, bytes_max, .. } = self.policy.limits;
+        bytes < (bytes_max / SPACING_BYTES_DIVISOR).min(SPACING_BYTES_MAX)
+            && u128::from(elapsed_ms) < (retention / SPACING_TIME_DIVISOR).as_millis()
     }
 
     /// Drops the files that still have their original names.

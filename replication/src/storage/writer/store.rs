@@ -368,6 +368,7 @@ impl LogStore {
         let file = self.disk.open(received);
         let file = file.context(|| format!("open {}", self.disk.describe(received)))?;
         let header = self.snapshot_header(meta.clone(), self.wal.group());
+        let header = SnapshotHeader { is_received: true, ..header };
         finish_snapshot(&*self.disk, &header, file, received).await?;
         self.snapshots.add(header);
         Ok(())
@@ -527,8 +528,8 @@ impl LogStore {
                 create_placeholder(&*self.disk, &name);
             }
         }
-        let first_segment = self.wal.segments().front().map_or(0, |info| info.segment);
-        let (log, current) = ((first_segment, self.wal.written_index()), self.snapshots.headers());
+        let (log, current) =
+            ((self.first_segment(), self.wal.written_index()), self.snapshots.headers());
         load_history(&*self.disk, self.meta.storage_id, &mut self.history, log, current)?;
         self.history.set_flushes(self.wal.last_flushes());
         self.make_space(0)
@@ -559,7 +560,11 @@ impl LogStore {
 
     /// Applies the limits. Returns the files to remove, which can wait until a backup has finished.
     pub(super) fn trim_history(&mut self) -> Vec<String> {
-        self.history.trim(self.snapshots.headers(), self.tail_bytes())
+        self.history.trim(self.snapshots.headers(), self.first_segment(), self.tail_bytes())
+    }
+
+    fn first_segment(&self) -> u64 {
+        self.wal.segments().front().map_or(0, |info| info.segment)
     }
 
     /// Returns the size of the segments that only lagging peers need.

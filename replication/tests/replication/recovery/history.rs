@@ -24,7 +24,7 @@ async fn start(disk: &MemoryDisk) -> LogHarness {
     LogHarness::start(disk.clone(), CONFIG).await.expect("the log should open").0
 }
 
-/// Appends committed entries. Three of them fill a segment.
+/// Appends committed entries. Two of them fill a segment.
 async fn append(harness: &mut LogHarness, count: u64) {
     for _ in 0..count {
         let (index, state) = (harness.current().last().0 + 1, harness.current().hard_state);
@@ -39,6 +39,14 @@ async fn rounds(harness: &mut LogHarness, count: u64) {
     for _ in 0..count {
         append(harness, 20).await;
         assert!(harness.execute(&SNAPSHOT).await);
+    }
+}
+
+/// Like [`rounds`], but with so much time before each snapshot that the history keeps it.
+async fn slow_rounds(harness: &mut LogHarness, numbers: RangeInclusive<u64>) {
+    for number in numbers {
+        trim(harness, u64::MAX, number * 50_000).await;
+        rounds(harness, 1).await;
     }
 }
 
@@ -98,7 +106,7 @@ fn history_costs_no_writes_and_survives_lost_renames() {
             trim(&mut restarted, u64::MAX, 0).await;
             rounds(&mut restarted, 2).await;
             assert!(has_entries(&cut, 1..=120), "seed {seed}");
-            assert_eq!(snapshots(&cut), [20, 40, 60, 80, 100, 120], "seed {seed}");
+            assert_eq!(snapshots(&cut), [100, 120], "seed {seed}");
         }
         rounds(&mut without, 4).await;
         assert!(without.execute(&LogOp::Idle).await);
@@ -146,10 +154,7 @@ fn state_before_the_last_flush_is_trimmed_last() {
             seen.push(snapshots(&disk));
         }
         seen.dedup();
-        let history: Vec<&[u64]> = seen.iter().map(|all| &all[..all.len() - 2]).collect();
-        let expected: [&[u64]; 6] =
-            [&[20, 40, 63, 83, 103], &[40, 63, 83, 103], &[40, 83, 103], &[40, 103], &[40], &[]];
-        assert_eq!(history, expected);
+        assert_eq!(seen, [&[40, 123, 143][..], &[123, 143]]);
     });
 }
 
@@ -159,20 +164,16 @@ fn history_covers_the_retention_time_and_no_more() {
     run(async {
         let disk = MemoryDisk::default();
         let mut harness = start(&disk).await;
-        for seconds in [10, 20, 30, 40, 50, 60] {
-            trim(&mut harness, u64::MAX, seconds * 1000).await;
-            rounds(&mut harness, 1).await;
-        }
-        record_flush(&mut harness, 41, 0).await;
-        trim(&mut harness, u64::MAX, 120_000).await;
+        slow_rounds(&mut harness, 1..=2).await;
+        record_flush(&mut harness, 21, 0).await;
+        slow_rounds(&mut harness, 3..=4).await;
+        rounds(&mut harness, 2).await;
         assert!(snapshots(&disk)[0] == 20 && has_entries(&disk, 21..=120));
         assert!(!has_entries(&disk, 1..=1));
-        trim(&mut harness, u64::MAX, 120_001).await;
-        assert_eq!(snapshots(&disk), [40, 60, 80, 100, 120]);
-        trim(&mut harness, bytes(&disk, "history-") - 1, 130_000).await;
-        assert_eq!(snapshots(&disk), [40, 80, 100, 120]);
-        trim(&mut harness, u64::MAX, 130_001).await;
-        assert!(snapshots(&disk)[0] == 80 && has_entries(&disk, 81..=120));
+        trim(&mut harness, bytes(&disk, "history-") - 1, 200_000).await;
+        assert_eq!(snapshots(&disk), [20, 60, 80, 100, 120]);
+        trim(&mut harness, u64::MAX, 200_001).await;
+        assert!(snapshots(&disk)[0] == 60 && has_entries(&disk, 61..=120));
     });
 }
 
@@ -212,9 +213,11 @@ fn backup_sees_no_rename_and_its_restore_drops_later_history() {
     run(async {
         let disk = MemoryDisk::default().with_creation_times(1);
         let mut harness = start(&disk).await;
+        record_flush(&mut harness, 21, 0).await; // the history keeps the snapshots before flushes
         rounds(&mut harness, 3).await;
         let backup = disk.files();
         disk.set_read_since(Some(Instant::now()));
+        record_flush(&mut harness, 101, 1).await;
         rounds(&mut harness, 4).await;
         trim(&mut harness, bytes(&disk, "history-") * 3, 0).await;
         assert!(backup.keys().all(|name| disk.files().contains_key(name) || name == "spare"));
@@ -373,5 +376,59 @@ fn crash_loop_with_a_reader_does_not_fill_the_disk() {
             disk = MemoryDisk::with_files(disk.files());
         }
         assert!(sizes[11] < sizes[5] + 5000, "{sizes:?}");
+    });
+}
+
+/// The limit has room for 60 entries.
+#[test]
+fn frequent_snapshots_do_not_shorten_the_history() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        let limits =
+            HistoryLimits { bytes_max: 30 * CONFIG.segment_bytes, is_auto: true, ..LIMITS };
+        harness.send(LogRequest::TrimHistory(HistoryPolicy { limits, ..Default::default() })).await;
+        for last in (2..=300).step_by(2) {
+            append(&mut harness, 2).await;
+            assert!(harness.execute(&SNAPSHOT).await && harness.execute(&LogOp::Idle).await);
+            let snapshots = snapshots(&disk);
+            assert!(snapshots.len() <= 6 && bytes(&disk, "history-log") <= limits.bytes_max);
+            let base = if has_entries(&disk, 1..=1) { 0 } else { snapshots[0] };
+            assert!(
+                has_entries(&disk, base + 1..=last) && last - base >= last.min(40),
+                "{snapshots:?}"
+            );
+        }
+    });
+}
+
+#[test]
+fn snapshot_after_a_gap_in_the_log_is_kept() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 1).await;
+        assert!(harness.execute(&LogOp::Install { ahead: 2, contradicting: false }).await);
+        let received = harness.current().last().0;
+        harness.close().await;
+        let mut harness = start(&disk).await;
+        rounds(&mut harness, 4).await;
+        assert!(harness.execute(&LogOp::Idle).await);
+        assert_eq!(snapshots(&disk), [received, received + 60, received + 80]);
+    });
+}
+
+#[test]
+fn base_of_a_flush_lasts_as_long_as_the_dropped_snapshots_after_it() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        record_flush(&mut harness, 21, 0).await;
+        for seconds in [1, 2, 3, 40, 41, 42] {
+            trim(&mut harness, u64::MAX, seconds * 1000).await;
+            rounds(&mut harness, 1).await;
+        }
+        trim(&mut harness, u64::MAX, 130_000).await;
+        assert!(snapshots(&disk)[0] == 20 && has_entries(&disk, 21..=120));
     });
 }

@@ -74,6 +74,10 @@ impl Setup {
         run(&self.restore_line(flags)).0
     }
 
+    fn undo_line(&self, flags: &str) -> String {
+        format!("undo --dir {} -p {} {flags}", self.dir(), self.node.port)
+    }
+
     fn number(&self, field: &str) -> u64 {
         self.node.info(field).and_then(|it| it.parse().ok()).expect("INFO has the field")
     }
@@ -140,7 +144,7 @@ fn flush_is_undone_after_saves_and_a_restart() {
 
     // As with `docker exec`, the working directory is the data directory.
     let port = setup.node.port.to_string();
-    let mut tool = steadfast(&["restore", "--to", "before-flush", "--missing-only", "-p", &port]);
+    let mut tool = steadfast(&["undo", "-p", &port]);
     let output = tool.current_dir(setup.dir.path()).output().expect("the tool runs");
     assert_eq!(output.stdout, b"restored 4 keys, kept 1 newer key, skipped 1 lock\n");
     assert!(String::from_utf8_lossy(&output.stderr).contains("matches the node's digests"));
@@ -154,14 +158,14 @@ fn list_names_the_flushed_database_and_restore_asks_for_the_password() {
     let mut setup = Setup::new(&[]);
     setup.send("SET other 1, SELECT 2, SET key 1, FLUSHDB, CONFIG SET requirepass secret");
     let list = run(&format!("history list --dir {}", setup.dir())).0;
-    let (_, flags) = list.split_once("undo with --to ").expect("the flush is listed");
+    let (_, flags) = list.split_once("run steadfast undo ").expect("the flush is listed");
     assert!(flags.ends_with(" --db 2"), "{list}");
-    let error = error_of(&setup.restore_line(flags));
+    let error = error_of(&setup.undo_line(flags));
     assert!(
         error.contains("requires a password") && error.contains("Nothing was changed"),
         "{error}"
     );
-    assert_eq!(setup.restore(&format!("{flags} -a secret")), "restored 1 key");
+    assert_eq!(run(&setup.undo_line(&format!("{flags} -a secret"))).0, "restored 1 key");
 }
 
 #[test]
@@ -210,8 +214,8 @@ fn each_flush_of_a_pipeline_is_undone() {
     (0..5).for_each(|_| assert_eq!(next_reply(&mut setup.client), "OK"));
     assert_eq!(setup.before_flush(None).0, [1]);
     let list = run(&format!("history list --dir {}", setup.dir())).0;
-    for (_, flags) in list.lines().filter_map(|line| line.split_once("undo with --to ")) {
-        setup.restore(flags);
+    for (_, flags) in list.lines().filter_map(|line| line.split_once("run steadfast undo ")) {
+        run(&setup.undo_line(flags));
     }
     assert_eq!(setup.send("GET a, SELECT 0, GET a"), "1, OK, 0");
 }
@@ -291,15 +295,15 @@ fn restore_selects_keys_and_overwrites_or_empties() {
     let flags = format!("{index} --match a:* --empty-first");
     assert_eq!(
         setup.restore(&format!("{flags} --dry-run")),
-        "would restore 3 keys, first delete 4 keys"
+        "would restore 3 keys, delete 1 later key"
     );
-    assert_eq!(setup.restore(&flags), "restored 3 keys, first deleted 4 keys");
+    assert_eq!(setup.restore(&flags), "restored 1 key, found 2 equal keys, deleted 1 later key");
     assert_eq!(state(&mut setup), "[old old Nil new], OK, old, OK");
 
     setup.send("DEL a:1 a:2, CONFIG SET maxmemory 1");
     let error = run_with_exit_code(&setup.restore_line(&index.to_string()), 3).1;
     assert!(
-        error.contains("Left out 2 keys") && error.contains(&format!("again with --to {index}")),
+        error.contains("left out 2 keys") && error.contains(&format!("again with --to {index}")),
         "{error}"
     );
 }
@@ -323,6 +327,8 @@ fn key_that_has_expired_since_is_skipped() {
         (&*done, &*setup.send("GET brief")),
         ("restored 0 keys, skipped 1 expired key", "new")
     );
+    setup.restore(&format!("{} --empty-first", changes[0]["entry"]));
+    assert_eq!(setup.send("EXISTS brief"), "0");
 }
 
 #[test]
@@ -338,7 +344,7 @@ fn export_goes_back_to_a_time_and_unknown_points_name_the_ranges() {
     let out = TempDir::new();
     let export =
         |to: &str| format!("export {}/dump.rdb --dir {} --to {to}", text(out.path()), setup.dir());
-    for point in ["999999", "2001-01-01T00:00:00Z", "2999-01-01T00:00:00Z", "before-flush"] {
+    for point in ["999999", "9h", "2001-01-01T00:00:00Z", "2999-01-01T00:00:00Z", "before-flush"] {
         let error = error_of(&export(point));
         assert!(error.contains("in the history, which has entries 0 to "), "{error}");
     }
@@ -588,7 +594,10 @@ fn archive_follows_a_node_and_restores_after_its_loss() {
     assert_eq!(other.send("MGET first second"), "[1 2]");
     // The archive cannot tell what happened after its last entry.
     let now = format_time(SystemClock.wall_ms());
-    let error = error_of(&format!("restore --dir {target} --to {now} -p {}", other.node.port));
+    let error = error_of(&format!(
+        "restore --dir {target} --to {now} --other-cluster -p {}",
+        other.node.port
+    ));
     assert!(error.contains("is not in the history"), "{error}");
     let archive_to = |to| error_of(&format!("archive --dir {} --to {to} --once", other.dir()));
     assert!(archive_to(target).contains("belongs to another node"));

@@ -10,8 +10,8 @@ use steadfast_server::resp::encode_command;
 use crate::harness::{Node, TempDir, query, steadfast, wait_for, wait_for_log};
 
 const CACHE: [&str; 4] = ["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"];
-const UNDO: &str = "restore --to before-flush --missing-only --dir";
-/// The exit code of an undo that has left out keys for lack of memory.
+const UNDO: &str = "undo --dir";
+/// The exit code of a load that has left out keys.
 const LEFT_OUT: i32 = 3;
 
 pub(crate) fn connect(node: &Node) -> redis::Connection {
@@ -83,13 +83,13 @@ impl Site {
         pipe.exec(&mut connect(&self.node)).expect("the writes fit");
     }
 
-    /// Like [`Self::fill`] with SET, but waits for each reply. Which keys a pipeline evicts depends
-    /// on how the node happens to batch it (known problem `full-undo`).
-    fn set_one_by_one(&self, prefix: &str, count: usize) {
-        let (mut client, value) = (self.node.client(), "v".repeat(2000));
-        for number in 0..count {
-            assert_eq!(query(&mut client, &format!("SET {prefix}:{number} {value}")), "OK");
-        }
+    /// Writes 500 keys in short pipelines.
+    fn write_newest(&self) {
+        (0..25).for_each(|round| self.fill(&format!("SET newest:{round}:#"), 20));
+    }
+
+    fn number(&self, field: &str) -> usize {
+        self.node.info(field).and_then(|it| it.parse().ok()).expect("INFO has the field")
     }
 
     fn count(&self, pattern: &str) -> usize {
@@ -137,6 +137,11 @@ fn file_that_does_not_fit_changes_nothing_and_pipe_stops() {
     wait_for("the node reports the interruption", || target.is_marked().then_some(()));
     assert_eq!(target.node.info("evicted_keys").as_deref(), Some("0"));
     assert!(target.run("LOAD HELP").contains("ABORT"));
+
+    let text = tool(&target.node, "restore --empty-first --evict", &file, LEFT_OUT);
+    let keys = target.count("*");
+    let account = format!("restored {keys} keys, left out {} keys", 2500 - keys);
+    assert!(keys > 1900 && text.contains(&account) && text.contains("evicted: `key:"), "{text}");
 
     tool(&target.node, "restore --empty-first --with-settings", &file, 0);
     assert_eq!((target.count("*"), target.is_marked()), (2500, false));
@@ -242,12 +247,14 @@ fn first_start_evicts_whole_keys_of_a_larger_volume() {
         "64mb",
         "--maxmemory-policy",
         "allkeys-lru",
+        "--evict-protect-keys", // known problem `imported-locks`
+        "lock bitmap",
         "--logfile",
         &log.to_string_lossy(),
     ];
     let site = Site::on(dir, &flags);
     let (keys, mut client) = (site.count("h*"), site.node.client());
-    assert!(keys > 500, "{keys}"); // the second attempt keeps half of the memory free
+    assert!(keys > 500, "{keys}");
     assert!((0..4000).all(|key| query(&mut client, &format!("HLEN h{key}")) != "1"));
     assert_eq!([site.run("GET lock"), site.run("STRLEN bitmap")], ["me", "9000001"]);
     wait_for_log(&log, &format!("evicted {} keys", 4000 - keys));
@@ -262,10 +269,7 @@ fn undo_on_a_full_cache_keeps_later_writes_and_queues() {
         site.run("FLUSHALL");
         site.fill("SET new:#", 600);
         let (text, old) = (site.undo(LEFT_OUT), site.count("old:*"));
-        assert!(
-            old > 850 && text.contains(&format!("{} keys (such as `old:", 1400 - old)),
-            "{text}"
-        );
+        assert!(old > 850 && text.contains(&format!("left out {} keys", 1400 - old)), "{text}");
         assert_eq!((site.count("new:*"), &*site.run("LLEN jobs")), (600, "500"), "{policy}");
 
         site.run("CONFIG SET maxmemory 8mb");
@@ -283,14 +287,14 @@ fn undo_merges_queues_in_order_and_can_be_repeated() {
     site.run("RPUSH rq 3; LPUSH celery 3; ZADD due 5 b 3 c; RPUSH rebuilt 1 2; RPUSH cached 2; EXPIRE cached 999");
     site.run("LPUSH long new; XADD s 3 n 3; XGROUP CREATE s g 0; XREADGROUP GROUP g bob STREAMS s >; SET price new; DEL price");
     let expected = Site::new(&[]);
-    expected.run("RPUSH rq 1 2 3; LPUSH celery 1 2 3; ZADD due 1 a 5 b 3 c; RPUSH rebuilt 1 2; RPUSH cached 2");
+    expected.run("RPUSH rq 1 2 3; LPUSH celery 1 2 3; ZADD due 1 a 5 b 3 c; RPUSH rebuilt 1 2 1 2; RPUSH cached 1 2");
     expected.run("XADD s 1 n 1; XADD s 2 n 2; XADD s 3 n 3; XGROUP CREATE s g 1; XCLAIM s g ann 0 1 FORCE; XCLAIM s g bob 0 3 FORCE");
     for summary in [
-        "merged 5 queues, kept 3 newer keys",
-        "0 keys, kept 3 newer keys, skipped 5 previously restored",
+        "merged 7 collections, kept 1 newer key",
+        "0 keys, kept 1 newer key, skipped 7 previously restored",
     ] {
         let text = site.undo(0);
-        assert!(text.contains(summary) && text.contains("`cached in database 0`"), "{text}");
+        assert!(text.contains(summary) && text.contains("`price`"), "{text}");
         let lists = ["rq", "celery", "rebuilt", "cached"].map(|key| format!("LRANGE {key} 0 -1"));
         let others = ["ZRANGE due 0 -1 WITHSCORES", "XRANGE s - +", "XPENDING s g", "EXISTS price"];
         for line in lists.iter().map(String::as_str).chain(others) {
@@ -338,7 +342,7 @@ fn restored_keys_are_evicted_before_later_writes() {
     site.run("FLUSHALL");
     site.fill("SET new:#", 600);
     site.undo(LEFT_OUT);
-    site.set_one_by_one("newest", 500);
+    site.write_newest();
     assert!(site.count("new*") >= 1095, "eviction is approximate, but must find the old keys");
 }
 
@@ -350,23 +354,22 @@ fn restored_keys_with_a_ttl_are_evicted_first() {
     site.run("FLUSHALL");
     site.fill("SET new:#", 600);
     site.undo(LEFT_OUT);
-    site.set_one_by_one("newest", 500);
+    site.write_newest();
     assert!(site.count("new*") >= 1095, "eviction is approximate, but must find the old keys");
     assert!(site.count("job:*") >= 95, "keys with a TTL go first");
 }
 
 #[test]
-fn undo_keeps_later_deletions_but_not_refused_writes() {
-    let site = Site::new(&CACHE);
-    site.run("SADD s a; HSET h f v; JSON.SET j $ 1; SET token 1; FLUSHALL");
-    site.run("SADD s a; SREM s a; HSET h f v; HDEL h f; JSON.SET j $ 2; JSON.DEL j; SETNX token 2; GETDEL token");
-    assert!(site.undo(0).contains("restored 0 keys"));
-
-    site.run("CONFIG SET maxmemory-policy noeviction; SET key old; FLUSHALL; SET other 1");
-    assert!(site.run("CONFIG SET maxmemory 1; SET key new").contains("OOM"));
-    site.run("CONFIG SET maxmemory 0");
-    site.undo(0);
-    assert_eq!(site.run("GET key"), "old");
+fn undo_leaves_each_key_that_a_later_write_has_named() {
+    let site = Site::new(&[]);
+    site.run("MSET a 1 b 1 c 1 d 1 e 1 read 1; JSON.SET j $ 1; HSET h f v; RPUSH l 1; RPUSH m 1; ZADD z 1 a");
+    let mut pipeline = redis::pipe();
+    pipeline.cmd("FLUSHALL").del("a").exec(&mut connect(&site.node)).expect("the node is serving");
+    site.run("EXPIRE b 0; GETDEL c; EVAL redis.call('DEL',KEYS[1]) 1 d; DECR e; PEXPIREAT e 1; JSON.DEL j");
+    site.run("MULTI; UNLINK h l; GET read; EXEC; EXPIRE m 0; DEL z");
+    let text = site.undo(0);
+    assert!(text.contains("restored 1 key, kept 10 newer keys") && text.contains("`l`"), "{text}");
+    assert_eq!(site.run("KEYS *"), "[read]");
 }
 
 #[test]
@@ -394,21 +397,25 @@ fn first_start_evicts_expired_keys_first() {
 }
 
 #[test]
-fn undo_keeps_deletions_of_data_that_was_missing() {
+fn undo_merges_emptied_collections_and_names_those_that_it_leaves_out() {
     let site = Site::new(&[]);
-    site.run("FEED SET f MAXLEN 99 EVENTS A; SET session 1; SADD admins ann bob; HSET h a 1 b 2");
+    site.run("RPUSH jobs a a; ZADD due 1 a; SADD admins ann bob; HSET cart a 1; HSET same a 1");
+    site.run("XADD s 5 n 1; RPUSH retyped 1; FLUSHALL");
     site.run(
-        "ZADD due 1 a 2 b; RPUSH active a b; RPUSH batch a; XADD s 1 n 1; XGROUP CREATE s g 0",
+        "RPUSH jobs a; LREM jobs 0 a; ZREM due a; SREM admins bob; HSET cart b 2; HSET same a 2",
     );
-    site.run("XREADGROUP GROUP g me STREAMS s >; FLUSHALL");
-    site.run("DEL session; SREM admins bob; HDEL h b; LREM active 1 b; XACK s g 1; SREM h a");
-    site.run("ZREM due b; ZREMRANGEBYSCORE due 0 9; MULTI; LRANGE batch 0 -1; DEL batch; EXEC");
-    site.undo(0);
-    assert_eq!([site.run("EXISTS session"), site.run("XACK s g 1")], ["0", "0"]);
-    for line in ["SCARD admins", "HLEN h", "ZCARD due", "LLEN active", "LLEN batch", "XLEN s"] {
-        assert_eq!(site.run(line), "1", "{line}");
-    }
-    assert!(!site.run("XRANGE f - +").contains("srem"), "the feed has only real events");
+    site.run("XADD s 5 n 2; SADD retyped 1");
+    let text = site.undo(LEFT_OUT);
+    assert!(text.contains("restored 2 keys, kept 1 newer key, left out 4 keys"), "{text}");
+    assert!(
+        ["`admins`", "`cart`", "`s`", "`retyped`"].iter().all(|it| text.contains(it)),
+        "{text}"
+    );
+    let lengths = || ["LLEN jobs", "ZCARD due", "SCARD admins", "HLEN cart"].map(|it| site.run(it));
+    assert_eq!(lengths(), ["2", "1", "0", "1"]);
+    site.run("DEL s retyped admins");
+    tool(&site.node, "undo --merge c* --dir", site.dir.path(), 0);
+    assert_eq!(lengths(), ["2", "1", "0", "2"]);
 }
 
 #[test]
@@ -444,14 +451,9 @@ fn queue_with_a_worker_comes_after_other_lists_and_is_merged_despite_a_ttl() {
 fn undo_restores_the_unacknowledged_jobs_of_celery() {
     let site = Site::new(&CACHE);
     let take = |tag| format!("MULTI; ZADD unacked_index 1 {tag}; HSET unacked {tag} job; EXEC");
-    site.run(&format!("{}; {}; SADD emptied old; HSET user old 1; FLUSHALL", take(1), take(2)));
-    site.run(&format!(
-        "HDEL unacked 2; {}; SADD emptied new; SREM emptied new; HSET user new 1",
-        take(3)
-    ));
+    site.run(&format!("{}; {}; FLUSHALL; {}", take(1), take(2), take(3)));
     site.undo(0);
-    let lengths = ["HLEN unacked", "SCARD emptied", "HLEN user"].map(|line| site.run(line));
-    assert_eq!(lengths, ["2", "1", "1"]);
+    assert_eq!(["HLEN unacked", "ZCARD unacked_index"].map(|line| site.run(line)), ["3", "3"]);
 }
 
 #[test]
@@ -463,4 +465,92 @@ fn undo_keeps_a_deletion_in_a_large_transaction() {
     transaction.exec(&mut connect(&site.node)).expect("the node has room");
     site.undo(0);
     assert_eq!(site.run("EXISTS key"), "0");
+}
+
+#[test]
+fn undo_evicts_cache_entries_for_jobs() {
+    let site = Site::new(&CACHE);
+    site.fill("RPUSH jobs", 300);
+    site.fill("HSET job:# data", 300);
+    site.run("FLUSHALL");
+    site.fill("SETEX new:# 9999", 2500);
+    site.undo(0);
+    assert_eq!((site.count("job:*"), &*site.run("LLEN jobs")), (300, "300"));
+}
+
+#[test]
+fn undo_finds_a_flush_of_only_a_pending_job() {
+    for flush in ["FLUSHALL", "FLUSHDB"] {
+        let site = Site::new(&[]);
+        site.run(&format!("QUEUE SET q; LPUSH q job; BRPOP q 0; {flush}"));
+        site.undo(0);
+        assert_eq!(site.run("LRANGE q 0 -1"), "[job]");
+    }
+}
+
+#[test]
+fn deletion_of_a_missing_key_is_logged_only_if_an_undo_is_possible() {
+    for (retention, is_logged) in [("0", false), ("9999", true)] {
+        let site = Site::new(&["--history-retention", retention]);
+        site.run("SET key 1; FLUSHALL");
+        let before = site.number("raft_applied_index");
+        site.run(&["DEL key"; 200].join("; "));
+        assert_eq!(site.number("raft_applied_index") >= before + 200, is_logged);
+    }
+}
+
+#[test]
+fn going_back_on_a_full_cache_takes_room_only_for_the_changed_keys() {
+    let site = Site::new(&CACHE);
+    site.fill("RPUSH my:queue", 800);
+    site.fill("SET cold:#", 1500);
+    site.fill("SET my:#", 100);
+    site.run("SET my:lock me NX EX 9999");
+    let line = format!(
+        "restore --to {} --match my:* --empty-first --dir",
+        site.number("raft_applied_index")
+    );
+    site.run("EVAL for\ti=0,49\tdo\tredis.call('SET','my:'..i,0)end 0; SET my:later 1");
+    site.fill("SET later:#", 100);
+    site.run("EVAL for\ti=0,99\tdo\tredis.call('GET','my:'..i)end 0");
+    let evicted = site.number("evicted_keys");
+    let text = tool(&site.node, &line, site.dir.path(), 0);
+    assert!(
+        text.contains("restored 50 keys, found 51 equal keys, skipped 1 lock, deleted 1"),
+        "{text}"
+    );
+    assert!(site.number("evicted_keys") - evicted < 60, "{text}");
+    assert_eq!([site.run("STRLEN my:0"), site.run("GET my:lock")], ["2000", "me"]);
+}
+
+#[test]
+fn users_come_only_into_a_new_cluster_or_on_request() {
+    let (site, used) = (Site::new(&[]), Site::new(&[]));
+    site.run("ACL SETUSER app on >leaked ~* +@all");
+    let file = site.backup();
+    site.run("ACL DELUSER app");
+    used.run("SET key 1; FLUSHALL");
+    for target in [&site, &used] {
+        assert!(tool(&target.node, "restore", &file, 0).contains("--with-users"));
+        assert_eq!(target.run("ACL USERS"), "[default]");
+    }
+    tool(&used.node, "restore --with-users", &file, 0);
+    assert_eq!(used.run("AUTH app leaked"), "OK");
+
+    site.run("CONFIG SET requirepass secret");
+    let port = site.node.port.to_string();
+    let backup =
+        steadfast(&["backup", "-", "-a", "secret", "-p", &port]).output().expect("the tool runs");
+    assert!(output(pipe(&used.node, "restore", "-", &backup.stdout), 0).contains("had a password"));
+}
+
+#[test]
+fn queue_that_may_have_been_deleted_is_left_out_until_it_is_chosen() {
+    let site = Site::new(&[]);
+    site.run("RPUSH a 1; RPUSH b 1; RPUSH c 1; ZADD d 1 a; FLUSHALL; ZUNIONSTORE d 2 d more");
+    site.run("RENAME missing a; FENCED lock 1 DEL b; WATCH x; SET x 1; MULTI; DEL c; EXEC");
+    assert!(site.undo(LEFT_OUT).contains("restored 0 keys, left out 4 keys"));
+    assert!(
+        tool(&site.node, "undo --merge ? --dir", site.dir.path(), 0).contains("restored 4 keys")
+    );
 }

@@ -345,9 +345,9 @@ fn later_redis_run_is_detected() {
 }
 
 /// Commands in an append-only file depend on earlier ones. If keys are evicted during the import,
-/// the import fails and tells the operator what to do, instead of silently leaving partial keys.
+/// the import counts them, and leaves no partial key.
 #[test]
-fn aof_import_fails_if_keys_are_evicted() {
+fn aof_import_reports_evicted_keys_and_leaves_no_part_of_them() {
     const KEYS: usize = 4000;
     let dir = TempDir::new();
     let file = dir.path().join("appendonly.aof");
@@ -367,7 +367,9 @@ fn aof_import_fails_if_keys_are_evicted() {
     let mut client = node.client();
     let (file, port) = (file.display().to_string(), node.port.to_string());
     let error = startup_error(&["import", &file, "--port", &port]);
-    assert!(error.contains("evicted") && error.contains("CONFIG SET maxmemory"), "{error}");
+    let whole = (0..KEYS).filter(|key| query(&mut client, &format!("HLEN h:{key}")) == "2").count();
+    assert_eq!(query(&mut client, "DBSIZE"), whole.to_string());
+    assert!(error.contains(&format!("left out {} keys", KEYS - whole)), "{error}");
     assert!(error.contains("--empty-first"), "{error}");
     assert_eq!(query(&mut client, "CONFIG SET maxmemory 0"), "OK");
     let again = steadfast(&["import", &file, "--port", &port, "--empty-first"]).output();

@@ -308,7 +308,7 @@ fn a_flush_is_not_skipped() {
     for skip in [index.to_string(), format!("{index}:{request}")] {
         Recovery::run(&[&dir], &["--skip", &skip, ACCEPT])
             .assert_reports("it names a flush")
-            .fails_with(&format!("restore --to before-flush:{index}"));
+            .fails_with(&format!("undo --flush {index}"));
     }
 }
 

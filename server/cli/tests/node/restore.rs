@@ -101,7 +101,7 @@ fn backup_is_restored_completely() {
     let mut client = other.client();
     let file = write(&dir, "monday.rdb", &backup());
     let (succeeded, text) = run(&["import", &file, "--port", &other.port.to_string()]);
-    assert!(succeeded && text.contains("2 users"), "{text}");
+    assert!(succeeded && text.contains("2 ACL users"), "{text}");
     assert_eq!(query(&mut client, "DBSIZE"), KEYS.to_string());
     assert_eq!(query(&mut client, "ACL USERS"), "[default]");
 }
@@ -147,14 +147,25 @@ fn interrupted_restore_can_be_repeated() {
     let output = tool.wait_with_output().expect("the tool exits");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{text}");
-    assert!(text.contains("holds partial data") && text.contains("--empty-first"), "{text}");
+    assert!(
+        text.contains("holds partial data") && text.contains("--empty-first --with-users"),
+        "{text}"
+    );
 
     node.restart();
     let restored_keys: usize =
         query(&mut node.client(), "DBSIZE").parse().expect("DBSIZE returns a number");
     assert!((1..KEYS).contains(&restored_keys), "{restored_keys}");
     let file = write(&dir, "monday", &bytes);
-    let (_, text) = run(&["restore", &file, "--port", &port, "--empty-first", "--with-settings"]);
+    let (_, text) = run(&[
+        "restore",
+        &file,
+        "--port",
+        &port,
+        "--empty-first",
+        "--with-users",
+        "--with-settings",
+    ]);
     assert!(text.contains(&format!("restored {KEYS} keys")), "{text}");
     assert_restored(&node);
 }

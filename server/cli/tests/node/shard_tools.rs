@@ -402,6 +402,6 @@ fn tools_can_cover_one_shard() {
     assert_eq!(query(&mut client, "FLUSHALL"), "OK");
     let undo = format!("restore --to before-flush --dir {dir}/b1");
     check(b, &format!("{undo} --missing-only"), 0, "only shard b");
-    check(b, &format!("{undo} --empty-first"), 0, "first deleted 3 keys");
+    check(b, &format!("{undo} --empty-first"), 0, "restored 1 key, found 2 equal keys");
     assert_eq!(query(&mut client, "GET foo"), "1");
 }

@@ -33,7 +33,7 @@ async fn content(request: &PageRequest) -> Result<Markup> {
         Value::Nil => "DIR".to_owned(),
         dir => shell_quote(&dir.text()),
     };
-    let restore = format!("steadfast restore --dir {dir} --port {}", info.number("tcp_port"));
+    let flags = format!("--dir {dir} --port {}", info.number("tcp_port"));
     let events = reader.node.call(&[b"INSPECT", b"EVENTS"]).await;
     let oldest = match info.number("history_oldest_time") {
         0 => text::UNKNOWN.to_owned(),
@@ -47,7 +47,7 @@ async fn content(request: &PageRequest) -> Result<Markup> {
             }
             (command(&format!("steadfast history list --dir {dir}")))
             p { "Restore the keys that match a pattern as they were at an entry or a time:" }
-            (command(&format!("{restore} --to POINT --match 'PATTERN'")))
+            (command(&format!("steadfast restore {flags} --to POINT --match 'PATTERN'")))
         }
     };
     let machine = format!(
@@ -61,12 +61,12 @@ async fn content(request: &PageRequest) -> Result<Markup> {
             ("Up to", format!("Now (entry {})", info.number("raft_applied_index"))),
             ("History on disk", text::bytes(info.number("history_bytes") + info.number("log_bytes"))),
         ]))
-        (section("Flushes", &machine, events.map(|events| flushes(&events, &info, &restore))))
+        (section("Flushes", &machine, events.map(|events| flushes(&events, &info, &flags))))
         (section("Other points in time", "", Ok(other_points)))
     })
 }
 
-fn flushes(events: &Value, info: &Info, restore: &str) -> Markup {
+fn flushes(events: &Value, info: &Info, flags: &str) -> Markup {
     let is_flush = |event: &&Value| event.field("event").bytes().starts_with(b"flush");
     let flushes: Vec<&Value> = events.items().iter().filter(is_flush).collect();
     if flushes.is_empty() {
@@ -93,7 +93,7 @@ fn flushes(events: &Value, info: &Info, restore: &str) -> Markup {
                         Some(db) => format!(" --db {db}"),
                         None => " --db DB".to_owned(),
                     };
-                    (command(&format!("{restore} --to before-flush:{index} --missing-only{db}")))
+                    (command(&format!("steadfast undo {flags} --flush {index}{db}")))
                     p.muted {
                         "This restores the flushed keys and keeps later writes. "
                         @if db.ends_with("DB") { "Run it once for each flushed database, and replace DB with its number." }

@@ -154,6 +154,7 @@ impl Replica {
             .states()
             .map(|(node, gateway)| (node, gateway.incarnation, gateway.last_applied));
         let (gateways, stamp) = (gateways.collect(), self.machine.last_stamp());
+        self.last_flush_ms = stamp.wall_ms(); // a snapshot does not record the time
         let (index, level) = (self.machine.applied_index(), self.machine.level());
         self.raft.send(DriverRequest::Restored { index, stamp, level, gateways });
     }
@@ -191,6 +192,8 @@ impl Replica {
         }
         self.machine.defer_free(before);
         let clients = &front.clients;
+        // A load cannot account for the keys that were evicted in the skipped entries.
+        clients.iter().filter(|client| client.may_run_load()).for_each(|it| it.disconnect());
         // Reads may have reached the heads of their queues while there was no state to read.
         clients
             .iter()

@@ -10,6 +10,7 @@ import os
 import signal
 import sys
 import time
+from datetime import timedelta
 
 import redis
 
@@ -17,6 +18,7 @@ from .journal import record
 
 URL = "redis://redis:6379/0"
 BACKLOG_JOBS = 20
+SCHEDULED_JOBS = 50
 # Linux takes up to 135 s to give up on the address of a container that has just ended.
 CONNECT_SECONDS = 2
 
@@ -97,6 +99,26 @@ def rq_producer():
 
     queue = Queue(connection=connect())
     repeat(lambda job_id: len(queue) < BACKLOG_JOBS and queue.enqueue("apps.production.job", job_id, 0.3, job_id=job_id), 0.2)
+
+
+def schedule(enqueue):
+    """Queues jobs that are due in an hour."""
+    for number in range(SCHEDULED_JOBS):
+        event = {"id": f"scheduled-{number}", "start": time.time(), "has_job": True}
+        enqueue(event["id"])
+        record(json.dumps(event | {"end": time.time()}))
+
+
+def celery_schedule():
+    task = celery_app().tasks["job"]
+    schedule(lambda job_id: task.apply_async((job_id, 0), task_id=job_id, countdown=3600))
+
+
+def rq_schedule():
+    from rq import Queue
+
+    queue = Queue(connection=connect())
+    schedule(lambda job_id: queue.enqueue_in(timedelta(hours=1), "apps.production.job", job_id, 0, job_id=job_id))
 
 
 if __name__ == "__main__":

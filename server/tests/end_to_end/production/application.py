@@ -93,6 +93,13 @@ class Application:
         self.work()
         self._hosts.write_text("")
 
+    def schedule_jobs(self):
+        """Queues jobs for each worker that are not due before the end of the run."""
+        for worker in WORKERS:
+            command = [*self._prefix, *self._command_lines[worker][:-1], f"{worker}_schedule"]
+            variables = self._variables | {"JOURNAL": str(self._journal(f"{worker}-producer"))}
+            subprocess.run(list(map(str, command)), env=variables, check=True, timeout=WORK_TIMEOUT_SECONDS)
+
     def move(self, address):
         """Restarts the processes on the node at `address`."""
         self.stop()

@@ -70,6 +70,20 @@ def write_batch(client, name):
     return small[::20] + medium[::10] + large
 
 
+def write_sessions(client, count):
+    """Writes sessions that `check_entries` can check, and returns their keys."""
+    keys = [f"session:user:400:{number}" for number in range(count)]
+    _for_each(client, keys, lambda key: ("SET", key, _value(key), "EX", TTL_SECONDS))
+    return keys
+
+
+def refill(client):
+    """Writes cache entries until the server evicts."""
+    evicted = client.info("stats")["evicted_keys"]
+    for batch in itertools.takewhile(lambda _: client.info("stats")["evicted_keys"] == evicted, itertools.count()):
+        write_batch(client, f"refill-{batch}")
+
+
 def check_entries(client, keys, share):
     """Fails if a cache entry has a wrong value or TTL, or if less than `share` of the entries exists."""
     values = {key: value for key, value in _for_each(client, keys, lambda key: ("GET", key)).items() if value is not None}
@@ -173,7 +187,7 @@ class Data:
     def __init__(self, client, is_plain):
         self._is_plain, self._job_holders = is_plain, []
         self._locks = LOCKS if is_plain else LOCKS + FAIR_LOCKS
-        self._has_locks, self._share = True, 0.9  # the application's writes evict a few entries
+        self._has_locks, self._has_cache, self._share = True, True, 0.9  # the application's writes evict a few entries
         sample = _fill_redis(client) if is_plain else _fill(client)
         client.lpush(QUEUE, *JOBS)
         _for_each(client, LOCKS, lambda key: ("SET", key, _text(key, 32), "NX", "EX", TTL_SECONDS))
@@ -200,6 +214,9 @@ class Data:
     def expect_no_locks(self):
         self._has_locks = False
 
+    def expect_no_cache(self):
+        self._has_cache = False
+
     def expect_eviction(self, share):
         """Accepts that only this share of the evictable keys is left, because the procedure leaves less memory for them."""
         self._share = share
@@ -210,7 +227,8 @@ class Data:
     def checks(self):
         """Returns the checks by name. Each takes a client."""
         checks = {"locks": self._check_locks, "jobs": self._check_jobs, "collection": _check_collection}
-        checks["cache"] = lambda client: check_entries(client, self._sample, self._share)
+        if self._has_cache:
+            checks["cache"] = lambda client: check_entries(client, self._sample, self._share)
         return checks if self._is_plain else checks | {"index": self._check_index}
 
     def _check_locks(self, client):

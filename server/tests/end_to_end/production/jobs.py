@@ -13,7 +13,8 @@ def _celery_jobs(client):
 def _rq_jobs(client):
     """RQ moves an interrupted job to its registry of failed jobs, from which an operator can queue it again."""
     queued = client.lrange("rq:queue:default", 0, -1) + client.lrange("rq:queue:default:intermediate", 0, -1)
-    started = [entry.split(":")[0] for registry in ("wip", "failed") for entry in client.zrange(f"rq:{registry}:default", 0, -1)]
+    registries = ("wip", "failed", "scheduled")
+    started = [entry.split(":")[0] for registry in registries for entry in client.zrange(f"rq:{registry}:default", 0, -1)]
     return {job_id for job_id in queued + started if client.hexists(f"rq:job:{job_id}", "data")}
 
 

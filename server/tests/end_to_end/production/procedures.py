@@ -13,7 +13,7 @@ from harness.pages import commands
 from harness.processes import wait_until
 
 from .application import WEB_CLIENTS
-from .data import check_entries, check_orders, check_restored, read_contents, write_batch
+from .data import check_entries, check_orders, check_restored, read_contents, refill, write_batch, write_sessions
 from .deployment import CPUS, NETWORK, ONE_NODE, THREE_NODES, address, connect, on_host, wait_until_serving
 from .faults import cut_off, hung_disk
 from .monitor import UNMONITORED
@@ -25,6 +25,8 @@ RECONNECT_SECONDS_MAX = 15
 # On a quarter of a core, a full node must stop and start within the first limit, and migrate from or to Redis within the second.
 RESTART_SECONDS_MAX, MIGRATION_SECONDS_MAX = 45, 100
 NO_QUORUM_SECONDS = 60
+# A relative time must fall between two writes, although the tool takes a while to start.
+QUIET_SECONDS = 10
 
 
 @dataclass(frozen=True)
@@ -114,19 +116,50 @@ def restore(run):
             check_restored(connect(container), expected)
 
 
-def _undo(run, command):
+def _with_names(run, command):
+    return re.sub(r"\bredis\b", run.deployment.container(), command).replace("IMAGE", "steadfast").strip()
+
+
+def _undo(run, command, refills=False):
     client = run.client()
     client.flushall()
     run.data.expect_no_locks()
+    if refills:
+        refill(client)
+        run.data.expect_no_cache()
+    else:
+        run.data.expect_eviction(0.7)  # the later writes take the place of older entries
     later = [key for batch in range(10) for key in write_batch(client, f"later-{batch}")]
-    run.data.expect_eviction(0.7)  # the later writes take the place of older entries
-    run.check_afterwards("later-writes", lambda: check_entries(client, later, share=0.9))  # known problem `full-undo`
-    command = re.sub(r"\bredis\b", run.deployment.container(), command).replace("IMAGE", "steadfast")
-    on_host(f"{command.strip()} || [ $? = 3 ]")  # the old entries that no longer fit are left out
+    run.check_afterwards("later-writes", lambda: check_entries(client, later, share=1))
+    on_host(f"{_with_names(run, command)} || [ $? = 3 ]")  # the old entries that no longer fit are left out
 
 
 def undo(run):
     _undo(run, commands("guides/undo.md", "Undo a flush")[0])
+
+
+def undo_after_refill(run):
+    run.application.schedule_jobs()
+    client = run.client()
+    wait_until("Celery's worker holds the countdown jobs", lambda: not any("scheduled-" in job for job in client.lrange("celery", 0, -1)))
+    _undo(run, commands("guides/undo.md", "Undo a flush")[0], refills=True)
+
+
+def go_back(run):
+    """A faulty release overwrites 2,000 of 12,000 sessions, while the cache keeps turning over."""
+    client = run.client()
+    sessions = write_sessions(client, 12_000)
+    point = time.time() + 1
+    time.sleep(QUIET_SECONDS)
+    client.mset(dict.fromkeys(sessions[:2000], "null"))
+    for batch in range(5):
+        write_batch(client, f"before-{batch}")
+    command = commands("guides/undo.md", "Go back to any point")[0]
+    on_host(_with_names(run, command).replace("10m", f"{int(time.time() - point)}s"))
+    for batch in range(10):
+        write_batch(client, f"after-{batch}")
+    run.data.expect_eviction(0.7)
+    run.check_afterwards("sessions", lambda: check_entries(client, sessions, share=1))
 
 
 def undo_in_own_container(run):
@@ -258,6 +291,8 @@ PROCEDURES = [
     Procedure("cluster-restore", restore, THREE_NODES),
     Procedure("undo", undo),
     Procedure("cluster-undo", undo, THREE_NODES),
+    Procedure("undo-after-refill", undo_after_refill),
+    Procedure("go-back", go_back),
     Procedure("undo-in-own-container", undo_in_own_container),
     Procedure("grow", grow, pause_seconds_max=RESTART_SECONDS_MAX),
     Procedure("replace-node", replace_node, THREE_NODES, clients_on="redis-3", pause_seconds_max=RECONNECT_SECONDS_MAX),

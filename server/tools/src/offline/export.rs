@@ -18,7 +18,7 @@ use steadfast_server::redis_format::{ExportOptions, ExportedKeys, RdbCompatibili
 use thiserror::Error;
 
 use crate::offline::exit_code;
-use crate::offline::past::{self, DirArgs};
+use crate::offline::past::{self, DirArgs, parse_point};
 use crate::offline::replay::{self, ReplayError, ReplayResult};
 use crate::paths::PathKind;
 use crate::progress::{Progress, Unit, print_notice, print_result};
@@ -36,9 +36,9 @@ pub(crate) struct ExportArgs {
     /// The source. Without --to, the node must be stopped.
     #[command(flatten)]
     pub(crate) dir: DirArgs,
-    /// Export the state at this point of the history: `before-flush`, the index of an entry, or an
-    /// RFC 3339 time. The node may be running; without this flag, it must be stopped.
-    #[arg(long, value_name = "POINT")]
+    /// Export the state at this point of the history: `10m`, `before-flush`, the index of an entry,
+    /// or an RFC 3339 time. The node may be running; without this flag, it must be stopped.
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
     to: Option<Point>,
     /// Leave out JSON keys, so that a Redis without the JSON module can load the file.
     #[arg(long)]

@@ -14,7 +14,7 @@ use steadfast_replication::storage::{
     ArchiveFile, HistoryReader, LogConfig, LogRecord, StoreError,
 };
 use steadfast_server::config::Config;
-use steadfast_server::history::{History, HistoryError, PastState, Point};
+use steadfast_server::history::{History, HistoryError, PastState, Point, cluster_id};
 use steadfast_server::os::{
     FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir, temporary_dir_on_disk,
 };
@@ -25,15 +25,24 @@ use super::steps::StepDisplay;
 use crate::bucket::{self, BucketPath};
 use crate::paths::{PathKind, split_bucket_url};
 use crate::progress::print_notice;
+use crate::schedule::parse_duration;
 use crate::signals::StopSignals;
 
 /// How long to wait for a running node to record that its newest entries are committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CACHE_DROP_INTERVAL: Duration = Duration::from_millis(250);
+const MEMORY_NOTE_INTERVAL: Duration = Duration::from_secs(60);
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The temporary file may grow by this much between two checks of the free space.
 const SPACE_MARGIN_BYTES: u64 = 16 << 20;
+
+/// Parses a point of the history. A duration such as `10m` is counted back from now.
+pub(crate) fn parse_point(text: &str) -> Result<Point, &'static str> {
+    let ago =
+        |it: Duration| Point::Time(SystemClock.wall_ms().saturating_sub(it.as_millis() as u64));
+    text.parse().or_else(|error| parse_duration(text).map(ago).map_err(|_| error))
+}
 
 /// The flag that names a data directory or an archive.
 #[derive(Debug, Clone, Default, Args)]
@@ -74,6 +83,11 @@ impl DirArgs {
             return temporary_dir().to_owned();
         }
         temporary_dir_on_disk(&self.path())
+    }
+
+    /// Returns the ID of the cluster, if the directory is local and readable.
+    pub(crate) fn cluster_id(&self) -> Option<u128> {
+        cluster_id(&HistoryReader::open(&self.open().ok()?).ok()??)
     }
 
     fn open_or_download(&self) -> Result<Box<dyn Disk>, HistoryError> {
@@ -157,11 +171,18 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
         _ => Ok(()),
     };
     let cache_drops = Throttle::new(CACHE_DROP_INTERVAL);
+    let memory_notes = Throttle::new(MEMORY_NOTE_INTERVAL);
     let on_progress = |progress| {
         display.show(progress);
         check_signals()?;
         if spilled_bytes() > 0 && cache_drops.is_due() {
             drop_cached_files(&*disk);
+        }
+        if spilled_bytes() > 0 && memory_notes.is_due() {
+            let text = "note: this is slow, because the past state does not fit into the tool's \
+                        memory. You can stop the tool, and run it in a container with more \
+                        (docs/guides/undo.md)";
+            display.suspend(|| print_notice(text));
         }
         if checks.is_due() { check_space(&temporary_dir, reserved_bytes) } else { Ok(()) }
     };
@@ -246,23 +267,23 @@ pub(crate) fn load_with<T>(
     dir: &DirArgs,
     point: Point,
     db: Option<usize>,
-    read: impl FnOnce(&History<'_>, &mut PastState) -> T,
+    read: impl FnOnce(&History<'_>, &PastState) -> T,
 ) -> Result<(PastState, T), HistoryError> {
     let dir = &DirArgs { point: Some(point), ..dir.clone() };
     let (earlier, result, state) = with_history(dir, |history, _| {
-        history.state_at(point, db).map(|mut state| {
-            (history.earlier_flush(state.position, db), read(history, &mut state), state)
-        })
+        history
+            .state_at(point, db)
+            .map(|state| (history.earlier_flush(state.position, db), read(history, &state), state))
     })?;
     if let Some(index) = earlier.filter(|_| point == Point::BeforeFlush) {
         print_notice(format!(
-            "note: this is the last flush. The previous one is before-flush:{index}"
+            "note: this is the last flush. The previous one is before-flush:{index} (for `undo`, \
+             --flush {index})"
         ));
     }
     for other in state.also_flushed.iter().filter(|_| db.is_none()) {
         print_notice(format!(
-            "note: another flush in the same entry is not undone. Select it with --to {} --db {other}",
-            state.position.argument()
+            "note: another flush in the same entry is not undone. Select it with --db {other}"
         ));
     }
     print_notice(state.describe());

@@ -68,8 +68,8 @@ pub(crate) enum ReplayError {
     MoveStep { skip: Skip },
     #[error(
         "--skip {skip} is refused, because it names a flush. Skipping it could silently change the \
-         results of later requests. To undo the flush, start the nodes and run `steadfast restore \
-         --to before-flush:{} --missing-only` (docs/guides/undo.md).",
+         results of later requests. To undo the flush, start the nodes and run `steadfast undo \
+         --flush {}` (docs/guides/undo.md).",
         .skip.index
     )]
     Flush { skip: Skip },

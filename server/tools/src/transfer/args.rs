@@ -1,4 +1,4 @@
-//! The flags of `steadfast import` and `restore`.
+//! The flags of `steadfast import`, `restore` and `undo`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use clap::Args;
 use steadfast_server::history::Point;
 
 use crate::client::args::NodeArgs;
-use crate::offline::past::DirArgs;
+use crate::offline::past::{DirArgs, parse_point};
 use crate::paths::PathKind;
 
 /// Flags of `steadfast import`.
@@ -46,8 +46,12 @@ pub(crate) struct ImportArgs {
     /// Keep the existing data. Imported keys overwrite keys of the same name. Only for RDB files.
     #[arg(long, conflicts_with_all = ["empty_first", "from"])]
     pub(crate) keep: bool,
+    /// Load a file even if it does not fit, and let the target evict keys under its policy. A copy
+    /// with --from always does that.
+    #[arg(long)]
+    pub(crate) evict: bool,
     /// Skip unsupported data, such as module values, instead of failing. Unsupported
-    /// data is always reported.
+    /// data is always reported, with exit code 3.
     #[arg(long)]
     pub(crate) skip_unsupported: bool,
 }
@@ -60,10 +64,10 @@ pub(crate) struct RestoreArgs {
     /// input. The backup of a sharded cluster is a folder.
     #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dirs", "pattern", "db", "missing_only", "with_locks", "other_cluster", "dry_run"], value_parser = PathKind::LocalOrBucket)]
     pub(crate) file: Option<PathBuf>,
-    /// Bring back the keys as they were at this point of the history in --dir: `latest`,
-    /// `before-flush`, the index of an entry, or an RFC 3339 time. Locks and keys that
-    /// have expired since are skipped.
-    #[arg(long, value_name = "POINT")]
+    /// Bring back the keys as they were at this point of the history in --dir: a time ago such as
+    /// `10m`, an RFC 3339 time, the index of an entry, `before-flush` or `latest`. Locks and keys
+    /// that have expired since are skipped.
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
     pub(crate) to: Option<Point>,
     /// With --to: the data directory or the archive, which can be `s3://BUCKET/PATH`. Defaults to the
     /// working directory if it is a data directory, and otherwise to ./data. To restore all shards,
@@ -76,8 +80,8 @@ pub(crate) struct RestoreArgs {
     /// With --to: restore only this database.
     #[arg(long)]
     pub(crate) db: Option<u16>,
-    /// With --to: keep the keys that exist now, instead of overwriting them. After a flush, a queue
-    /// gets its old jobs back in front of the new ones.
+    /// With --to: keep the keys that exist now, instead of overwriting them. With `before-flush`,
+    /// this is `steadfast undo`.
     #[arg(long, conflicts_with = "empty_first")]
     pub(crate) missing_only: bool,
     /// With --to: also restore the keys that were created with SET NX and a TTL, or with BSETNX.
@@ -89,11 +93,21 @@ pub(crate) struct RestoreArgs {
     /// Also apply the replicated settings of the backup, such as `maxmemory`.
     #[arg(long)]
     pub(crate) with_settings: bool,
-    /// With --to: count the keys, but change nothing.
+    /// Also restore the ACL users of the backup, with the passwords that they had then. A new
+    /// cluster gets them anyway.
+    #[arg(long)]
+    pub(crate) with_users: bool,
+    /// Load a backup even if it does not fit, and let the target evict keys under its policy.
+    #[arg(long)]
+    pub(crate) evict: bool,
+    /// The patterns of --merge, if the command is `steadfast undo`.
+    #[arg(skip)]
+    pub(crate) merge: Option<Vec<OsString>>,
+    /// With --to: count the keys as if they all fitted, but change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Delete all data on the target node first. With --to: delete the keys that --match and --db
-    /// select.
+    /// select, and that did not exist at that point or would have expired.
     #[arg(long)]
     pub(crate) empty_first: bool,
     /// The target node.
@@ -102,9 +116,74 @@ pub(crate) struct RestoreArgs {
 }
 
 impl RestoreArgs {
+    /// Returns whether this is `steadfast undo`.
+    pub(crate) const fn is_undo(&self) -> bool {
+        self.missing_only && matches!(self.to, Some(Point::BeforeFlush | Point::BeforeFlushAt(_)))
+    }
+
     /// Returns the sources for --to. There is at least one.
     pub(crate) fn dirs(&self) -> Vec<DirArgs> {
         let dirs = self.dirs.iter().map(|dir| DirArgs::new(dir));
         dirs.chain(self.dirs.is_empty().then(DirArgs::default)).collect()
+    }
+}
+
+/// Flags of `steadfast undo`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct UndoArgs {
+    /// Undo the flush in this entry instead of the last one. `steadfast history list` shows all
+    /// flushes.
+    #[arg(long, value_name = "INDEX")]
+    flush: Option<u64>,
+    /// Undo the last flush of this database, and restore only this database.
+    #[arg(long)]
+    db: Option<u16>,
+    /// Restore only the keys that match this glob pattern.
+    #[arg(long = "match")]
+    pattern: Option<OsString>,
+    /// Also merge the hashes and sets that match this glob pattern. Can be repeated. Celery's
+    /// `unacked` is always merged.
+    #[arg(long, value_name = "PATTERN")]
+    merge: Vec<OsString>,
+    /// Also restore the keys that were created with SET NX and a TTL, or with BSETNX.
+    #[arg(long)]
+    with_locks: bool,
+    /// Count the keys as if they all fitted, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// The data directory or the archive, which can be `s3://BUCKET/PATH`. Defaults to the working
+    /// directory if it is a data directory, and otherwise to ./data. Pass one --dir for each shard.
+    #[arg(long = "dir", value_name = "DIR", value_parser = PathKind::LocalOrBucket)]
+    dirs: Vec<PathBuf>,
+    /// Accept the history of another cluster than the target's.
+    #[arg(long)]
+    other_cluster: bool,
+    /// The target node.
+    #[command(flatten)]
+    pub(crate) target: NodeArgs,
+}
+
+impl UndoArgs {
+    /// Returns the restore that has the same effect.
+    pub(crate) fn to_restore(&self) -> RestoreArgs {
+        let Self { flush, db, pattern, merge, with_locks, dry_run, dirs, other_cluster, target } =
+            self.clone();
+        RestoreArgs {
+            file: None,
+            to: Some(flush.map_or(Point::BeforeFlush, Point::BeforeFlushAt)),
+            dirs,
+            pattern,
+            db,
+            missing_only: true,
+            with_locks,
+            other_cluster,
+            with_settings: false,
+            with_users: false,
+            evict: false,
+            merge: Some(merge),
+            dry_run,
+            empty_first: false,
+            target,
+        }
     }
 }

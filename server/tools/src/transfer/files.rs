@@ -10,8 +10,9 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use steadfast_core::shard::SlotSet;
+use steadfast_core::state::load::LoadRoom;
 use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData};
+use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
 use steadfast_server::import::feed::ImportStep;
 use steadfast_server::import::metadata::BackupUsers;
 use steadfast_server::import::plan::{Everything, LoadPlan, PlanDetail, Selection};
@@ -22,9 +23,9 @@ use steadfast_server::os::OpenFiles;
 use steadfast_server::redis_format::{RedisFiles, check_coverage};
 
 use super::args::{ImportArgs, RestoreArgs};
-use super::report::{TransferError, notes, summary};
+use super::report::{TransferError, conclude, summary};
 use super::targets::{Load, Target};
-use super::{connect, existing_data_policy, import_result};
+use super::{connect, existing_data_policy};
 use crate::bucket::BucketPath;
 use crate::client::args::NodeArgs;
 use crate::offline::check::shard_files;
@@ -169,8 +170,10 @@ pub(super) async fn import(args: &ImportArgs, path: &Path) -> Result<String, Tra
         ..CopyOptions::default()
     };
     let needs_all = args.empty_first && !args.skip_unsupported;
-    let stats = load(&args.target, vec![Input::new(files)], options, needs_all).await?;
-    import_result(args, &stats, format!("imported {}", summary(&stats)))
+    let checks = Checks { needs_all, may_evict: args.evict, replaces_users: false };
+    let stats = load(&args.target, vec![Input::new(files)], options, checks).await?;
+    let again = if args.keep { "--keep" } else { "--empty-first" };
+    conclude(&stats, &format!("imported {}", summary(&stats)), again)
 }
 
 /// Restores everything in a backup.
@@ -185,8 +188,9 @@ pub(super) async fn restore(
         applies_settings: args.with_settings,
         ..CopyOptions::default()
     };
-    let stats = load(&args.target, inputs, options, true).await?;
-    let done = format!("restored {}{}", summary(&stats), notes(&stats));
+    let checks = Checks { needs_all: true, may_evict: args.evict, replaces_users: args.with_users };
+    let stats = load(&args.target, inputs, options, checks).await?;
+    let done = format!("restored {}", summary(&stats));
     let done = match stats.other_settings.join(", ") {
         settings if settings.is_empty() => done,
         settings if args.with_settings => {
@@ -196,27 +200,42 @@ pub(super) async fn restore(
             "{done}. The target keeps its settings. With --with-settings, it would get: {settings}"
         ),
     };
-    if stats.is_complete() {
-        return Ok(done);
-    }
-    Err(TransferError::IncompleteRestore { done, missing: stats.describe_omitted() })
+    conclude(&stats, &done, "--empty-first")
 }
 
-/// Loads all of `inputs`. Changes nothing if they are damaged or too large, or if `needs_all` is set
-/// and they have unsupported keys. A pipe is checked first only if the target's data is deleted, or
-/// if the target is a shard.
+/// What a load verifies before it changes anything.
+#[derive(Clone, Copy)]
+struct Checks {
+    /// Whether the target must support all keys.
+    needs_all: bool,
+    /// Whether a target that evicts may be too small.
+    may_evict: bool,
+    /// Whether a cluster that is not new may get users.
+    replaces_users: bool,
+}
+
+/// Returns whether the targets cannot have revoked a password that is in `inputs`.
+fn is_new_cluster(targets: &[Target], inputs: &[Input]) -> bool {
+    let sources: Vec<_> = inputs.iter().filter_map(|input| input.files.cluster_id()).collect();
+    targets.iter().all(|it| it.status.is_new() && !sources.contains(&it.status.cluster_id()))
+}
+
+/// Loads all of `inputs`. Changes nothing if they are damaged or fail `checks`. A pipe is checked
+/// first only if the target's data is deleted, or if the target is a shard.
 async fn load(
     node: &NodeArgs,
     mut inputs: Vec<Input>,
     mut options: CopyOptions,
-    needs_all: bool,
+    checks: Checks,
 ) -> Result<ImportStats, TransferError> {
     // Report a wrong address or password before the files are read. Connect again afterwards,
     // because the node may close an idle connection.
     let (existing, mut targets) = (options.existing, Target::find_all(node).await?);
     let (is_emptied, has_shards) =
         (existing == ExistingData::Flush, targets[0].status.shard().is_some());
-    if let Some(users) = options.users.take() {
+    if let Some(users) = options.users.take()
+        && (checks.replaces_users || is_new_cluster(&targets, &inputs))
+    {
         let has_password = connect(node).await?.has_default_password().await?;
         options.users = Some(users.keeping_passwords(has_password));
     }
@@ -234,11 +253,6 @@ async fn load(
     if is_partial && is_emptied {
         return Err(TransferError::PartialFlush);
     }
-    if is_partial && options.users.take().is_some() {
-        print_notice(
-            "note: users are not restored, because other shards are in use and share them",
-        );
-    }
     Load::begin(&targets, CopyOptions { existing, ..CopyOptions::default() }).await?;
     let mut plans = Vec::new();
     for part in &parts {
@@ -249,18 +263,26 @@ async fn load(
     if has_shards && options.has_commands {
         check_commands(inputs[0].files.clone()).await.map_err(unchanged)?;
     }
-    let applies_settings = options.applies_settings;
+    if checks.may_evict && !options.has_commands {
+        options.when_full = WhenFull::SkipKeys;
+    }
+    options.room = match plans[0] {
+        _ if checks.may_evict => LoadRoom::Evict,
+        Some(_) => LoadRoom::UNLIMITED, // the size is checked below
+        None => LoadRoom::UpTo(0),
+    };
+    let (applies_settings, restores_users) = (options.applies_settings, options.users.is_some());
     let mut load = Load::begin(&targets, options).await?;
     for at in 0..targets.len() {
         let own = parts.iter().zip(&plans).filter(|(part, _)| part.target == at);
         let own: Vec<_> = own.filter_map(|(_, plan)| plan.as_ref()).collect();
         let settings = plans[0].as_ref().filter(|_| applies_settings);
-        load.on(at, async |it| check_target(it, &own, settings, existing, needs_all).await).await?;
+        load.on(at, async |it| check_target(it, &own, settings, existing, checks).await).await?;
     }
     let result = copy_all(&mut load, &inputs, parts.iter().zip(plans)).await;
     let mut stats = load.stats();
     stats.source_shard.take_if(|_| inputs.len() > 1);
-    result.map_err(|error| error.with_progress(&stats, existing)).map(|()| stats)
+    result.map_err(|error| error.with_progress(&stats, existing, restores_users)).map(|()| stats)
 }
 
 /// Checks that shards can run all commands of an append-only file.
@@ -282,13 +304,15 @@ async fn check_target(
     plans: &[&LoadPlan],
     settings: Option<&LoadPlan>,
     existing: ExistingData,
-    needs_all: bool,
+    checks: Checks,
 ) -> Result<(), TransferError> {
     let status = copier.status().await?.clone();
     let status = settings.into_iter().fold(status, |status, plan| plan.apply_settings(status));
-    LoadPlan::check_total_memory(plans, &status, existing == ExistingData::Keep)
-        .map_err(unchanged)?;
-    for plan in plans.iter().filter(|_| needs_all) {
+    if !(checks.may_evict && status.evicts()) {
+        LoadPlan::check_total_memory(plans, &status, existing == ExistingData::Keep)
+            .map_err(unchanged)?;
+    }
+    for plan in plans.iter().filter(|_| checks.needs_all) {
         plan.check_databases(&status).map_err(unchanged)?;
         if !plan.found().is_complete() {
             return Err(TransferError::Unloadable(plan.found().describe_omitted()));
@@ -311,6 +335,8 @@ async fn copy_all(
             };
             load.on(part.target, work).await?;
         }
+        let progress = Progress::start("finishing", Unit::Items("keys"), None);
+        progress.set_done(load.stats().keys);
         load.finish().await
     })
     .await

@@ -12,23 +12,24 @@ use steadfast_server::config::parse_address;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::CopyOptions;
 use steadfast_server::import::feed::ImportStep;
+use steadfast_server::import::report::ImportStats;
 use steadfast_server::os::spawn_feed;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::args::ImportArgs;
-use super::report::{TransferError, summary};
+use super::existing_data_policy;
+use super::report::{TransferError, conclude, other_counts, summary};
 use super::shards::{CopyReport, Shards};
 use super::source::{Source, SourceError};
 use super::targets::{Load, Target};
-use super::{existing_data_policy, import_result};
 use crate::client::tls::TlsArgs;
 use crate::client::uri::ServerUri;
 use crate::progress::{Progress, Unit, print_notice};
 use crate::signals::StopSignals;
 
-/// How often the target is checked for evictions.
+/// How often the target is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Builds the connection options for the source server.
@@ -74,14 +75,14 @@ pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, Tran
         ending = writer.run(&source) => ending,
     };
     let stats = &load.stats();
-    let ending = result.map_err(|error| error.with_progress(stats, existing))?;
+    let ending = result.map_err(|error| error.with_progress(stats, existing, false))?;
     let done = match shards.count() {
         1 => format!("copied {}", summary(stats)),
         count => {
             format!("read all {count} primaries of the cluster, and copied {}", summary(stats))
         }
     };
-    import_result(args, stats, ending.describe(done, args)?)
+    ending.conclude(stats, done)
 }
 
 /// Inspects the source and the targets. Changes neither.
@@ -146,15 +147,17 @@ enum Ending {
 
 impl Ending {
     /// Adds what the copy may lack to `done`, which describes the data that was written.
-    fn describe(self, done: String, args: &ImportArgs) -> Result<String, TransferError> {
+    fn conclude(self, stats: &ImportStats, done: String) -> Result<String, TransferError> {
+        let conclude = |done: String| conclude(stats, &done, "--empty-first before you switch");
         let CopyReport { has_scanned, unread } = match self {
             Self::SourceLost => return Err(TransferError::SourceLost { done }),
             Self::CopiedOnce(report) => report,
             Self::CaughtUp => {
-                return Ok(format!(
+                let other = if stats.left_out_count() > 0 { " else" } else { "" };
+                return conclude(format!(
                     "{done}. Later writes to the old Redis are not replicated. If no client was \
-                     writing to it when the import ended, nothing is missing and you can switch \
-                     the clients to this node now"
+                     writing to it when the import ended, nothing{other} is missing and you can \
+                     switch the clients to this node now"
                 ));
             }
         };
@@ -167,11 +170,11 @@ impl Ending {
             "{done}. {method}. Writes were not followed: if clients have written to the source \
              since the import began, stop them and import again with --empty-first"
         );
-        match Vec::from_iter(unread).join("; ") {
-            missing if missing.is_empty() => Ok(done),
-            missing if args.skip_unsupported => Ok(format!("{done}. Skipped {missing}")),
-            missing => Err(TransferError::IncompleteImport { done, missing }),
+        if unread.is_empty() {
+            return conclude(done);
         }
+        let done = conclude(format!("{done}. Left out {}", Vec::from_iter(unread).join("; ")))?;
+        Err(TransferError::Incomplete(done))
     }
 }
 
@@ -250,6 +253,7 @@ impl Writer<'_, '_> {
                 ImportStep::Notice(text) => self.progress.notice(text),
                 ImportStep::SnapshotEnd(_) => {
                     self.load.apply_step(step).await?;
+                    self.load.check_targets().await?;
                     self.start_following();
                 }
                 _ => self.load.apply_step(step).await?,
@@ -264,25 +268,23 @@ impl Writer<'_, '_> {
         self.phase.set(Phase::Following);
         if !self.args.until_synced {
             self.progress.notice(format!(
-                "copied {}; now following what is written to the source. To switch over without \
+                "copied {}{}; now following what is written to the source. To switch over without \
                  losing writes, stop all writers of the old Redis (or run CLIENT PAUSE 600000 WRITE \
                  on {}), then press Ctrl-C. The import applies the remaining commands before it \
                  exits",
                 self.load.stats(),
+                other_counts(&self.load.stats(), false),
                 if self.shards.count() == 1 { "it" } else { "each primary" }
             ));
         }
         self.progress.restart("following", Unit::Items("commands"), None);
     }
 
-    /// Fails if the target lacks data that was sent to it.
+    /// Fails if the target does not support data that was sent to it.
     fn check_stats(&self) -> Result<(), TransferError> {
-        let stats = self.load.stats();
-        if stats.evicted > 0 {
-            return Err(ImportError::Evicted(stats.evicted).into());
-        }
-        if !stats.is_complete() && !self.args.skip_unsupported {
-            return Err(TransferError::Unsupported(stats.describe_omitted()));
+        let is_complete = self.load.copiers.iter().all(|copier| copier.stats.is_complete());
+        if !is_complete && !self.args.skip_unsupported {
+            return Err(TransferError::Unsupported(self.load.stats().describe_omitted()));
         }
         Ok(())
     }

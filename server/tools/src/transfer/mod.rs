@@ -1,4 +1,5 @@
-//! The tools that move data into and out of a node: `steadfast import`, `restore` and `backup`.
+//! The tools that move data into and out of a node: `steadfast import`, `restore`, `undo` and
+//! `backup`.
 
 pub(crate) mod args;
 pub(crate) mod backup;
@@ -16,24 +17,30 @@ mod targets;
 
 use std::io;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use steadfast_replication::ports::Stream;
 use steadfast_server::config::address;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, ExistingData};
-use steadfast_server::import::report::ImportStats;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use args::{ImportArgs, RestoreArgs};
 use follow::follow;
-use report::{TransferError, notes};
+use report::TransferError;
 
 use crate::client::TLS_HANDSHAKE_TIMEOUT;
 use crate::client::args::{NodeArgs, password};
 use crate::client::tls::explain_certificate_error;
 use crate::progress::{print_notice, print_result};
+
+/// How long a target may stay silent while a reply is outstanding.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The tool says at this interval that it is waiting for a target to serve, at most this often.
+const WAIT_INTERVAL: Duration = Duration::from_secs(5);
+const WAIT_INTERVALS_MAX: u32 = 120;
 
 /// Runs `steadfast import` and returns its exit code.
 pub(crate) fn import(args: &ImportArgs) -> ExitCode {
@@ -83,24 +90,25 @@ fn existing_data_policy(args: &ImportArgs) -> ExistingData {
     }
 }
 
-/// Returns the final message. Unsupported data is an error unless `--skip-unsupported` is set.
-fn import_result(
-    args: &ImportArgs,
-    stats: &ImportStats,
-    message: String,
-) -> Result<String, TransferError> {
-    let done = message + &notes(stats);
-    if stats.is_complete() {
-        return Ok(done);
+/// Connects to a node, and waits until it has loaded its data.
+async fn connect(args: &NodeArgs) -> Result<Copier, TransferError> {
+    let give_up = async {
+        let address = address(&args.host, args.port);
+        for _ in 0..WAIT_INTERVALS_MAX {
+            sleep(WAIT_INTERVAL).await;
+            print_notice(format_args!("waiting for {address} to serve"));
+        }
+        let source = io::Error::other("it does not serve. Check it with `steadfast status`");
+        TransferError::Connect { address, source }
+    };
+    tokio::select! {
+        biased; // a node that serves is not given up
+        copier = log_in(args) => copier,
+        error = give_up => Err(error),
     }
-    let missing = stats.describe_omitted();
-    if args.skip_unsupported {
-        return Ok(format!("{done}. Skipped unsupported data: {missing}"));
-    }
-    Err(TransferError::IncompleteImport { done, missing })
 }
 
-async fn connect(args: &NodeArgs) -> Result<Copier, TransferError> {
+async fn log_in(args: &NodeArgs) -> Result<Copier, TransferError> {
     let connect_error =
         |source| TransferError::Connect { address: address(&args.host, args.port), source };
     let with_advice =
@@ -117,9 +125,10 @@ async fn connect(args: &NodeArgs) -> Result<Copier, TransferError> {
     } else {
         Box::new(stream)
     };
-    let mut copier = Copier::new(stream);
+    let mut copier = Copier::new(stream, Some(REPLY_TIMEOUT));
     let explain = |error| match error {
         ImportError::ConnectionLost(_) | ImportError::Protocol => with_advice(&error.to_string()),
+        ImportError::NoReply(_) => connect_error(io::Error::other(error.to_string())),
         error => error.into(),
     };
     if let Some(password) = password(args.password.as_ref()) {

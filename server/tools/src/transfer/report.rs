@@ -1,4 +1,4 @@
-//! Result and error messages for `steadfast import` and `restore`.
+//! Result and error messages for `steadfast import`, `restore` and `undo`.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,12 +8,13 @@ use steadfast_core::shard::SlotSet;
 use steadfast_server::history::HistoryError;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::ExistingData;
-use steadfast_server::import::report::{ImportStats, counted};
+use steadfast_server::import::report::{ImportStats, LeftOut, counted};
 use steadfast_server::redis_format::{CoverageError, FilesError};
 use thiserror::Error;
 
 use super::source::SourceError;
 use crate::client::io_error_message;
+use crate::progress::print_notice;
 
 /// An error from `steadfast import` or `restore`. `done` describes the data that was written.
 #[derive(Debug, Error)]
@@ -81,14 +82,12 @@ pub(super) enum TransferError {
     History(#[from] HistoryError),
     #[error(
         "{source}. The restore is incomplete ({done}), and other keys may have been written. Run \
-         the command again with --to {point}, and keep its other options"
+         the command again with {point}, and keep its other options"
     )]
     PartlyRestored { done: String, point: String, source: Box<Self> },
-    #[error(
-        "{done}. Left out {missing}, for which the node has no room next to its newer data. To get \
-         them too, delete keys or raise `maxmemory`, and run the command again with --to {point}"
-    )]
-    LeftOut { done: String, missing: String, point: String },
+    /// The load has ended, and the target lacks a part of the source.
+    #[error("{0}")]
+    Incomplete(String),
     #[error(
         "the history in --dir belongs to another cluster than the target node. Nothing was changed. \
          Check --dir, -h and -p. To copy its keys into this cluster anyway, add --other-cluster. \
@@ -102,8 +101,8 @@ pub(super) enum TransferError {
     )]
     Directory(PathBuf),
     #[error(
-        "--with-settings works with --to only if a whole state is restored into a new cluster. \
-         Nothing was changed"
+        "--with-settings and --with-users work with --to only if a whole state is restored into a \
+         new cluster. Nothing was changed"
     )]
     SettingsWithKeys,
     #[error("{0}. Nothing was changed")]
@@ -128,17 +127,9 @@ pub(super) enum TransferError {
     NothingWritten(#[source] Box<Self>),
     #[error(
         "{source}. The copy is incomplete: the target node holds partial data (at least {done}). Run the \
-         command again{}",
-        if *.keeps_data { "" } else { " with --empty-first" }
+         command again{flags}"
     )]
-    PartlyWritten { done: String, keeps_data: bool, source: Box<Self> },
-    #[error(
-        "{done}. Unsupported data was not imported: {missing}. If you do not need it, use \
-         --skip-unsupported"
-    )]
-    IncompleteImport { done: String, missing: String },
-    #[error("{done}. The node rejected the following, so it was not restored: {missing}")]
-    IncompleteRestore { done: String, missing: String },
+    PartlyWritten { done: String, flags: &'static str, source: Box<Self> },
     #[error(
         "{done}. The source was not responding when the import ended. If it was stopped while \
          clients were writing, their last commands may be missing. Compare the data, or restart \
@@ -149,42 +140,113 @@ pub(super) enum TransferError {
 
 impl TransferError {
     /// Wraps this error with a description of the data that was already written to the target node.
-    pub(super) fn with_progress(self, stats: &ImportStats, existing: ExistingData) -> Self {
+    pub(super) fn with_progress(
+        self,
+        stats: &ImportStats,
+        existing: ExistingData,
+        restores_users: bool,
+    ) -> Self {
         if !stats.has_started {
             return Self::NothingWritten(self.into());
         }
-        let keeps_data = existing == ExistingData::Keep;
-        Self::PartlyWritten { done: stats.to_string(), keeps_data, source: self.into() }
+        let flags = match existing {
+            ExistingData::Keep => "",
+            _ if restores_users => " with --empty-first --with-users", // the cluster is no longer new
+            _ => " with --empty-first",
+        };
+        Self::PartlyWritten { done: stats.to_string(), flags, source: self.into() }
     }
 
-    /// Returns 3 if everything that fits was restored, and otherwise 1.
+    /// Returns 3 if the load has ended but left something out, and otherwise 1.
     pub(super) fn exit_code(&self) -> ExitCode {
-        if matches!(self, Self::LeftOut { .. }) { ExitCode::from(3) } else { ExitCode::FAILURE }
+        if matches!(self, Self::Incomplete(_)) { ExitCode::from(3) } else { ExitCode::FAILURE }
     }
+}
+
+/// Accounts for the keys that were not simply stored. The text continues a sentence.
+pub(super) fn other_counts(stats: &ImportStats, is_dry_run: bool) -> String {
+    let counts = [
+        (["merged", "merge"], stats.merged, "collection"),
+        (["found", "find"], stats.equal, "equal key"),
+        (["kept", "keep"], stats.newer.count + stats.deleted_later.count, "newer key"),
+        (["skipped", "skip"], stats.restored_earlier, "previously restored collection"),
+        (["skipped", "skip"], stats.skipped_locks, "lock"),
+        (["skipped", "skip"], stats.expired_keys, "expired key"),
+        (["left out", "leave out"], stats.left_out_count(), "key"),
+        (["deleted", "delete"], stats.deleted, "later key"),
+    ];
+    let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
+    counts.fold(String::new(), |text, (verbs, count, noun)| {
+        format!("{text}, {} {}", verbs[usize::from(is_dry_run)], counted(count, noun))
+    })
 }
 
 /// Describes how much was imported and whether it is on disk.
 pub(super) fn summary(stats: &ImportStats) -> String {
-    let expired = match stats.expired_keys {
-        0 => String::new(),
-        count => format!(", and skipped {}", counted(count, "expired key")),
+    let place = match stats.left_out_count() {
+        _ if stats.is_in_memory_only => {
+            "the node runs without persistence, so the data is only in memory"
+        }
+        0 => "all data is on the node's disk",
+        _ => "the loaded data is on the node's disk",
     };
-    if stats.is_in_memory_only {
-        format!(
-            "{stats}{expired}; the node runs without persistence, so the data is only in memory"
-        )
+    format!("{stats}{}; {place}", other_counts(stats, false))
+}
+
+/// Prints the names of the keys that were not loaded, and completes `done`, the message of a load
+/// that has ended. `again` has the flags with which to repeat the load.
+///
+/// # Errors
+/// The target lacks a part of the source.
+pub(super) fn conclude(
+    stats: &ImportStats,
+    done: &str,
+    again: &str,
+) -> Result<String, TransferError> {
+    stats.name_keys().for_each(print_notice);
+    let mut sentences = vec![format!("{done}{}", notes(stats))];
+    let unmerged = stats.left_out.get(&LeftOut::Unmerged).map_or(0, |keys| keys.count);
+    if unmerged > 0 {
+        let advice = "To merge a collection, repeat `steadfast undo` with the same options and \
+                      --merge PATTERN. Values of different types and streams with overlapping IDs \
+                      cannot be merged";
+        sentences.push(advice.to_owned());
+    }
+    if stats.left_out_count() > unmerged {
+        if stats.has_unfinished_index {
+            sentences.push(
+                "The source had not finished a search index, which now takes more memory".into(),
+            );
+        }
+        sentences.push(format!(
+            "To get the keys that do not fit, raise `maxmemory` or add memory, and run the command \
+             again with {again}"
+        ));
+    }
+    if !stats.is_complete() {
+        sentences.push(format!("Left out unsupported data: {}", stats.describe_omitted()));
+    }
+    let text = sentences.join(". ");
+    if stats.left_out_count() == 0 && stats.is_complete() {
+        Ok(text)
     } else {
-        format!("{stats}{expired}; all data is on the node's disk")
+        Err(TransferError::Incomplete(text))
     }
 }
 
-/// Returns notes about evicted keys, shards and skipped metadata. Each note starts with a period,
-/// so that it can be appended to a sentence.
-pub(super) fn notes(stats: &ImportStats) -> String {
+/// Returns notes about evicted keys, users, shards and skipped metadata. Each note starts with a
+/// period, so that it can be appended to a sentence.
+fn notes(stats: &ImportStats) -> String {
     let mut notes = String::new();
-    if stats.evicted > 0 {
-        let text = "keys were evicted meanwhile, because the node's memory is full";
-        notes = format!(". {} {text}", stats.evicted);
+    if stats.evicted_others > 0 {
+        notes = format!(
+            ". The node is full, and evicted {} meanwhile",
+            counted(stats.evicted_others, "other key")
+        );
+    }
+    if stats.lacks_password {
+        notes += ". The source had a password, which a backup does not contain. The target has \
+                  none, so set `requirepass` there";
     }
     if stats.restored_users > 0 {
         let users = counted(stats.restored_users, "ACL user");
@@ -192,9 +254,12 @@ pub(super) fn notes(stats: &ImportStats) -> String {
             format!("{notes}. The backup also defines {users}, so clients may now need a password");
     }
     if stats.ignored_users > 0 {
-        let text = "users in the file were not imported; use `steadfast restore` to load \
-             them too";
-        notes = format!("{notes}. {} {text}", stats.ignored_users);
+        notes = format!(
+            "{notes}. The target keeps its own users and passwords, and did not get the {} of the \
+             source. To get them, with their old passwords, load a backup with `steadfast restore \
+             FILE --empty-first --with-users`",
+            counted(stats.ignored_users, "ACL user")
+        );
     }
     if let Some(shard) = &stats.source_shard {
         notes = format!("{notes}. The data covers only {shard}");

@@ -1,5 +1,5 @@
-//! `steadfast restore --to`: brings back the keys of a past state. The keys are written as new
-//! commands, so the log is never rewound, and the restore can itself be undone.
+//! `steadfast restore --to` and `steadfast undo`: bring back the keys of a past state. The keys are
+//! written as new commands, so the log is never rewound, and the restore can itself be undone.
 //!
 //! The state goes into a temporary RDB file and is freed before the first key is sent, because the
 //! node may need the same memory. With shards, each has its own history, state and file.
@@ -11,24 +11,28 @@ use std::sync::Arc;
 
 use steadfast_core::machine::StateMachine;
 use steadfast_core::shard::{Layout, SlotSet};
-use steadfast_core::state::load::LoadMode;
 use steadfast_replication::ports::Clock;
 use steadfast_server::history::{Point, Position};
+use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
 use steadfast_server::import::later_writes::LaterWrites;
-use steadfast_server::import::past::{KeyFilter, PastSelection, dry_run};
+use steadfast_server::import::past::{
+    KeyFilter, LaterKeys, PastKeys, PastSelection, PastSource, dry_run,
+};
 use steadfast_server::import::plan::LoadPlan;
-use steadfast_server::import::report::{ImportStats, counted};
+use steadfast_server::import::report::{ImportStats, counted, format_bytes};
 use steadfast_server::os::{OpenFiles, SystemClock, TempFile};
 use steadfast_server::redis_format::{ExportOptions, check_coverage, export_state};
 
 use super::args::RestoreArgs;
 use super::files::{self, Input, Part};
-use super::report::{TransferError, notes};
+use super::report::{TransferError, conclude, other_counts};
 use super::targets::{Load, Target};
 use crate::offline::past::{self, DirArgs};
 use crate::progress::{Progress, Unit, print_notice};
 
+/// The hash in which Celery keeps the jobs that a worker has received.
+const CELERY_UNACKED: &[u8] = b"unacked";
 /// Flushes of two shards that are further apart do not come from one call of a client.
 const FLUSH_GAP_MS_MAX: u64 = 60_000;
 
@@ -39,29 +43,30 @@ struct Origin {
     position: Position,
     unix_ms: u64,
     flushed_databases: Option<Vec<usize>>,
-    later: Arc<LaterWrites>,
+    source: Arc<PastSource>,
 }
 
-const fn is_undo(point: Point) -> bool {
+const fn is_flush(point: Point) -> bool {
     matches!(point, Point::BeforeFlush | Point::BeforeFlushAt(_))
 }
 
 pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, TransferError> {
-    let mode = match (args.missing_only, is_undo(point)) {
-        (false, _) => LoadMode::Replace,
-        (true, false) => LoadMode::Keep,
-        (true, true) => LoadMode::Merge,
-    };
     // The node may close an idle connection, so none is kept during the replay.
     let mut targets = Target::find_all(&args.target).await?;
     let ids: Vec<_> = targets.iter().map(|target| target.status.cluster_id()).collect();
-    let (origins, inputs) = read_all(args, point, mode, &ids)?;
     // This includes the shards that get no keys, because they would get the users.
     let is_empty = targets.iter().all(|target| target.status.keys() == 0);
-    let parts = Part::assign(&inputs, &mut targets, args.empty_first)?;
     // After a flush, the wrong target may be empty too.
+    let must_be_own = !args.other_cluster && (is_flush(point) || !is_empty);
+    let is_other = |dir: &DirArgs| dir.cluster_id().is_some_and(|id| !ids.contains(&id));
+    if must_be_own && args.dirs().iter().all(is_other) {
+        return Err(TransferError::OtherCluster);
+    }
+    let (origins, inputs) = read_all(args, point, &ids)?;
+    let parts = Part::assign(&inputs, &mut targets, args.empty_first)?;
+    // The cluster of an archive in a bucket is known only now.
     let is_foreign = origins.iter().all(|origin| !ids.contains(&origin.cluster_id));
-    if is_foreign && !args.other_cluster && (is_undo(point) || !is_empty) {
+    if must_be_own && is_foreign {
         return Err(TransferError::OtherCluster);
     }
     let mut filter = KeyFilter {
@@ -77,7 +82,9 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     match is_foreign && is_whole && (is_empty || args.empty_first) {
         true if args.dry_run => filter.restores_locks = true,
         true => return files::restore(args, inputs).await,
-        false if args.with_settings => return Err(TransferError::SettingsWithKeys),
+        false if args.with_settings || args.with_users => {
+            return Err(TransferError::SettingsWithKeys);
+        }
         false if is_foreign => {
             print_notice("note: users, functions, queue rules and feeds are not restored");
         }
@@ -86,32 +93,40 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     let mut steps = Vec::new();
     for part in parts {
         let (origin, target) = (&origins[part.input], &targets[part.target]);
-        let times = (origin.unix_ms, SystemClock.wall_ms());
-        let selection =
-            PastSelection::new(filter.clone(), Arc::clone(&origin.later), &target.status, times);
+        let (source, now_ms) = (Arc::clone(&origin.source), SystemClock.wall_ms());
+        let selection = PastSelection::new(filter.clone(), source, &target.status, now_ms);
         let plan = part.plan(&inputs, Box::new(selection), Some(&target.status))?;
         plan.check_databases(&target.status).map_err(files::unchanged)?;
-        let undone_flush =
-            (mode == LoadMode::Merge && !is_foreign).then_some(origin.position.index + 1);
+        let undone_flush = (args.is_undo() && !is_foreign).then_some(origin.position.index + 1);
         if undone_flush.is_some() && plan.bytes() > 0 {
             warn_if_moved(origin, target);
         }
         steps.push((part, plan, undone_flush));
     }
+    let mut spared = PastKeys::default();
+    for input in inputs.iter().filter(|_| args.empty_first) {
+        spared.add(input.files.clone().read(None)?, &filter, SystemClock.wall_ms()).await?;
+    }
     let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
     let options = CopyOptions { existing, when_full, ..CopyOptions::default() };
     let mut load = Load::begin(&targets, options).await?;
     let result =
-        files::until_signal(write_keys(args, &mut load, &inputs, steps, &filter, mode)).await;
+        files::until_signal(write_keys(args, &mut load, &inputs, steps, &filter, &spared)).await;
     let mut stats = load.stats();
-    let point = match (&origins[..], &inputs[..]) {
-        ([origin], [input]) => {
-            stats.source_shard = input.files.shard().filter(|it| it.slots != SlotSet::all());
-            origin.position.argument()
-        }
-        _ => point.to_string(),
-    };
-    report(args, &stats, result, point)
+    if let [input] = &inputs[..] {
+        stats.source_shard = input.files.shard().filter(|it| it.slots != SlotSet::all());
+    }
+    report(args, &stats, result, flags_to_repeat(args, point, &origins))
+}
+
+/// Returns the flags that select the same point again, even after another flush or at a later time.
+fn flags_to_repeat(args: &RestoreArgs, point: Point, origins: &[Origin]) -> String {
+    match origins {
+        [origin] if args.merge.is_some() => format!("--flush {}", origin.position.index + 1),
+        [origin] => format!("--to {}", origin.position.argument()),
+        _ if args.merge.is_some() => "the same --dir flags".to_owned(),
+        _ => format!("--to {point}"),
+    }
 }
 
 /// Exports the state at `point` of each history, in the order in which the shards have joined.
@@ -119,7 +134,6 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
 fn read_all(
     args: &RestoreArgs,
     point: Point,
-    mode: LoadMode,
     clusters: &[u128],
 ) -> Result<(Vec<Origin>, Vec<Input>), TransferError> {
     let (dirs, mut states) = (args.dirs(), Vec::new());
@@ -128,7 +142,7 @@ fn read_all(
         return Err(TransferError::Histories(text));
     }
     for dir in &dirs {
-        let state = read(&dir.with_target_clusters(clusters), point, args.db, mode);
+        let state = read(&dir.with_target_clusters(clusters), point, args);
         states.push(state.map_err(|error| match error {
             TransferError::History(it) if dirs.len() > 1 => TransferError::InDir(dir.path(), it),
             error => error,
@@ -140,7 +154,7 @@ fn read_all(
     if origins.len() > 1 {
         let layouts = check_histories(&origins, args.db.is_some())?;
         // If a slot has moved between two flushes, either state may have its keys.
-        if !is_undo(point) {
+        if !is_flush(point) {
             keep_highest_epochs(&layouts, &mut inputs);
         }
         let slots = inputs.iter().map(|input| &input.slots);
@@ -149,30 +163,30 @@ fn read_all(
     Ok((origins, inputs))
 }
 
-fn read(
-    dir: &DirArgs,
-    point: Point,
-    db: Option<u16>,
-    mode: LoadMode,
-) -> Result<(Origin, Input), TransferError> {
-    let (past, later) =
-        past::load_with(dir, point, db.map(usize::from), |history, past| match mode {
-            LoadMode::Merge => LaterWrites::read(history, past),
-            LoadMode::Replace | LoadMode::Keep => LaterWrites::default(),
-        })?;
-    if let Some(index) = later.first_missing() {
+fn read(dir: &DirArgs, point: Point, args: &RestoreArgs) -> Result<(Origin, Input), TransferError> {
+    let (past, writes) = past::load_with(dir, point, args.db.map(usize::from), |history, past| {
+        args.is_undo().then(|| LaterWrites::read(history, past))
+    })?;
+    if let Some(index) = writes.as_ref().and_then(LaterWrites::first_missing) {
         print_notice(format!(
             "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
              gap come back, and so do the jobs that an undo restored during it"
         ));
     }
+    let merged = args.merge.iter().flatten().cloned().map(OsStringExt::into_vec);
+    let merged = merged.chain([CELERY_UNACKED.to_vec()]).collect();
+    let later = match writes {
+        Some(writes) => LaterKeys::Undo { writes, merged },
+        None if args.missing_only => LaterKeys::Keep,
+        None => LaterKeys::Replace,
+    };
     let origin = Origin {
         cluster_id: past.machine.cluster_id(),
         layout: past.machine.shard().cloned(),
         position: past.position,
         unix_ms: past.machine.last_stamp().wall_ms(),
         flushed_databases: past.flushed_databases,
-        later: Arc::new(later),
+        source: Arc::new(PastSource::new(&past.machine, later)),
     };
     let files = export(past.machine, &dir.temporary_dir()).map_err(TransferError::Preparation)?;
     Ok((origin, Input::new(files)))
@@ -248,13 +262,13 @@ async fn write_keys(
     inputs: &[Input],
     steps: Vec<(Part, LoadPlan, Option<u64>)>,
     filter: &KeyFilter,
-    mode: LoadMode,
+    spared: &PastKeys,
 ) -> Result<(), TransferError> {
     if !args.dry_run {
         load.start().await?;
     }
     for at in (0..load.targets.len()).filter(|_| args.empty_first) {
-        load.on(at, async |it| Ok(filter.delete_keys(it, args.dry_run).await?)).await?;
+        load.on(at, async |it| Ok(filter.delete_keys(it, spared, args.dry_run).await?)).await?;
     }
     for (part, mut plan, undone_flush) in steps {
         let file = &inputs[part.input].files;
@@ -263,13 +277,20 @@ async fn write_keys(
             copier.stats.add_skipped(plan.found());
             let target = copier.status().await?;
             if !args.dry_run {
-                plan.limit_to_free_memory(mode, target);
+                plan.assign_rooms(target);
                 return files::copy(copier, file, Some(plan)).await;
             }
-            if let Err(shortage) = plan.check_memory(target, !args.empty_first) {
-                print_notice(format!("warning: keys may be left out, because {shortage}"));
+            if let Err(ImportError::TooLarge { needed, available, .. }) =
+                plan.check_memory(target, !args.empty_first)
+            {
+                print_notice(format!(
+                    "warning: keys may be evicted or left out, because the selected keys take {}, \
+                     and {} are free",
+                    format_bytes(needed),
+                    format_bytes(available)
+                ));
             }
-            Ok(dry_run(copier, file.clone().read(Some(plan))?, mode).await?)
+            Ok(dry_run(copier, file.clone().read(Some(plan))?).await?)
         };
         load.on(part.target, work).await?;
     }
@@ -282,44 +303,19 @@ fn report(
     result: Result<(), TransferError>,
     point: String,
 ) -> Result<String, TransferError> {
-    if let Some(queues) = stats.unmerged_queues.describe("queue") {
-        print_notice(format!(
-            "note: did not merge {queues}. The key already has the old elements, was deleted since, \
-             has a TTL or another type, or has overlapping stream IDs. To see the old value, run \
-             `steadfast export FILE --to {point}`"
-        ));
+    if args.is_undo() && (stats.has_started || args.dry_run) {
+        print_notice(
+            "warning: elements that were removed since the flush can return, so a job may run \
+             twice. A key that a script has deleted can also return, if it is merged or the script \
+             did not declare it",
+        );
     }
-    let done = describe(args, stats) + &notes(stats);
-    let left_out = [(&stats.unfitting_queues, "queue"), (&stats.unfitting_keys, "key")];
-    let left_out = left_out.iter().filter_map(|(list, noun)| list.describe(noun));
-    let missing = left_out.chain((!stats.is_complete()).then(|| stats.describe_omitted()));
-    let missing = missing.collect::<Vec<_>>().join(" and ");
+    let verb = if args.dry_run { "would restore" } else { "restored" };
+    let done =
+        format!("{verb} {}{}", counted(stats.keys, "key"), other_counts(stats, args.dry_run));
     match result {
         Err(error) if !stats.has_started => Err(TransferError::NothingWritten(error.into())),
         Err(error) => Err(TransferError::PartlyRestored { done, point, source: error.into() }),
-        Ok(()) if missing.is_empty() => Ok(done),
-        Ok(()) if stats.is_complete() => Err(TransferError::LeftOut { done, missing, point }),
-        Ok(()) => Err(TransferError::IncompleteRestore { done, missing }),
+        Ok(()) => conclude(stats, &done, &point),
     }
-}
-
-fn describe(args: &RestoreArgs, stats: &ImportStats) -> String {
-    let verb = |done: &'static str, planned| if args.dry_run { planned } else { done };
-    let existing = match (args.missing_only, args.empty_first) {
-        (true, _) => (verb("kept", "keep"), stats.kept, "newer key"),
-        (_, true) => (verb("first deleted", "first delete"), stats.deleted, "key"),
-        _ => ("overwrite", stats.kept, "existing key"),
-    };
-    let others = [
-        (verb("merged", "merge"), stats.merged, "queue"),
-        existing,
-        (verb("skipped", "skip"), stats.restored_earlier, "previously restored queue"),
-        (verb("skipped", "skip"), stats.skipped_locks, "lock"),
-        (verb("skipped", "skip"), stats.expired_keys, "expired key"),
-    ];
-    let others = others.into_iter().filter(|(_, count, _)| *count > 0);
-    let all = std::iter::once((verb("restored", "would restore"), stats.keys, "key")).chain(others);
-    all.map(|(verb, count, noun)| format!("{verb} {}", counted(count, noun)))
-        .collect::<Vec<_>>()
-        .join(", ")
 }

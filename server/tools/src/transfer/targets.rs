@@ -86,11 +86,12 @@ impl<'a> Load<'a> {
         targets: &'a [Target],
         options: CopyOptions,
     ) -> Result<Self, TransferError> {
-        let CopyOptions { existing, when_full, has_commands, .. } = options;
+        let CopyOptions { existing, room, when_full, has_commands, .. } = options;
         let (mut first, mut copiers) = (Some(options), Vec::new());
         for target in targets {
             let options = first.take().unwrap_or_else(|| CopyOptions {
                 existing,
+                room,
                 when_full,
                 has_commands,
                 skips_definitions: true,

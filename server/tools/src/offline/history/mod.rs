@@ -20,7 +20,7 @@ use steadfast_server::history::{History, Point};
 use changes::{Change, ChangeRecorder, Subject};
 use purge::PurgeArgs;
 
-use crate::offline::past::{self, DirArgs};
+use crate::offline::past::{self, DirArgs, parse_point};
 use crate::offline::steps::StepDisplay;
 use crate::progress::print_notice;
 
@@ -55,8 +55,9 @@ pub(crate) struct KeyArgs {
     /// The key's database.
     #[arg(long, default_value_t = 0)]
     db: u16,
-    /// Print only the changes after this point: an index, an RFC 3339 time, or `before-flush`.
-    #[arg(long, value_name = "POINT")]
+    /// Print only the changes after this point: an index, `10m`, an RFC 3339 time, or
+    /// `before-flush`.
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
     since: Option<Point>,
     /// Print only the name and the first argument of each command.
     #[arg(long)]
@@ -108,8 +109,7 @@ fn list(history: &History<'_>, display: &StepDisplay) -> Result<(), Box<dyn Erro
             }
             let mut databases = change.flushed.clone();
             databases.retain(|db| flushed_in_entry.insert(*db));
-            let undo =
-                format!("undo with --to {} --missing-only", Point::BeforeFlushAt(change.entry));
+            let undo = format!("run steadfast undo --flush {}", change.entry);
             print(&match databases[..] {
                 [] => format!(
                     "flush: {change}; only a database's first flush in an entry can be undone"
