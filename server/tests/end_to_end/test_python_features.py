@@ -164,7 +164,8 @@ def test_a_handler_thread_outlives_a_restart(node):
         subscriber.subscribe(sports=messages.put)
         node.start().wait()
         for channel in (b"news", b"sports"):
-            wait_until("the thread has subscribed", lambda: client.publish(channel, "text"))
+            wait_until("the thread has subscribed", lambda: client.pubsub_numsub(channel) == [(channel, 1)])
+            assert client.publish(channel, "text") == 1
             assert messages.get()["channel"] == channel
 
 
