@@ -71,6 +71,9 @@ pub(crate) struct Lru {
     is_read_private: bool,
     /// Whether reads are reported to the leader, which chooses the keys to evict.
     reports_reads: bool,
+    /// The word at which the first reporting period begins. It is later than all reads from before
+    /// reporting was turned on, so none of them counts as reported.
+    first_period_word: u32,
     /// The last key whose frequency the running command has updated.
     last_counted: Cell<Option<Location>>,
     /// The eviction score of the most recently evicted key.
@@ -110,7 +113,10 @@ impl Lru {
     }
 
     /// Sets whether reads are queued for the leader, which chooses the keys to evict.
-    pub(crate) const fn report_reads(&mut self, is_on: bool) {
+    pub(crate) fn report_reads(&mut self, is_on: bool) {
+        if is_on && !self.reports_reads {
+            self.first_period_word = self.initial_word().wrapping_add(2);
+        }
         self.reports_reads = is_on;
     }
 
@@ -203,9 +209,11 @@ impl Lru {
     /// then stay unchanged, so that the next read is reported.
     #[inline(never)]
     fn report_read(&self, old: u32, new: u32, db: usize, key: &[u8]) -> bool {
+        let period =
+            |word: u32| word.wrapping_sub(self.first_period_word) >> self.report_period_log2();
         let should_report = match self.mode {
             LruMode::Frequency { .. } => old & 255 != new & 255,
-            LruMode::Time => (old ^ new) >> self.report_period_log2() != 0 || old & 1 == 0,
+            LruMode::Time => period(old) != period(new) || old & 1 == 0,
         };
         let bytes = self.unreported_bytes.get() + REPORT_BYTES + key.len();
         if should_report && bytes <= UNREPORTED_BYTES_MAX {
@@ -354,6 +362,20 @@ mod tests {
         assert!(lru.eviction_score(early) > lru.eviction_score(late));
         lru.set_time(1_000_004_000);
         assert_eq!((lru.eviction_score(late), lru.frequency_of(late)), (0, None));
+    }
+
+    #[test]
+    fn read_before_the_start_of_reporting_does_not_delay_the_first_report() {
+        let mut lru = lru_with_mode(LruMode::Time);
+        let mut word = lru.word_after_use(LOCATION, lru.initial_word());
+        for (ms, reports) in [(0, 0), (20, 1), (40, 0), (1100, 1)] {
+            lru.set_time(1_000_000_000 + ms);
+            lru.report_reads(true);
+            let new = lru.word_after_use(LOCATION, word);
+            assert!(lru.report_read(word, new, 0, b"key"));
+            assert_eq!(lru.take_unreported().len(), reports, "after {ms} ms");
+            word = new;
+        }
     }
 
     #[test]
