@@ -12,10 +12,10 @@ const FIRST_SEEDS: &[(&str, u64)] = &[
     ("replay-ignores-cancellation", 184),
     ("cancellation-ignores-learners", 30),
     ("old-hold-report-counts", 39),
-    ("history-keeps-diverged", 141),
+    ("history-keeps-diverged", 263),
     ("install-not-saved", 31),
     ("sample-delay-ignored", 82),
-    ("lease-at-election", 79),
+    ("lease-at-election", 90),
     ("lease-starts-at-response", 8),
     ("sequence-reused", 35),
     ("stale-samples-trusted", 96),
@@ -26,12 +26,12 @@ const FIRST_SEEDS: &[(&str, u64)] = &[
     ("serves-too-early", 25),
     ("subscribers-kept", 93),
     ("vote-after-start", 53),
-    ("vote-rejection-lost", 394),
+    ("vote-rejection-lost", 617),
     ("waiters-last-in-first-out", 71),
     ("restore-loses-sequences", 63),
-    ("joint-consensus-skipped", 43),
+    ("joint-consensus-skipped", 44),
     ("flush-during-move", 30),
-    ("revision-lead-not-recorded", 32),
+    ("revision-lead-not-recorded", 48),
 ];
 
 impl CanarySpec {

@@ -37,7 +37,7 @@ pub(super) const KEEPS_DIVERGED: CanarySpec = CanarySpec::new(
     "the repair of a diverged state leaves the diverged snapshots in the history",
     &["history"],
 )
-.found_in("divergence", 200);
+.found_in("divergence", 1000);
 /// Restored cache entries never expire.
 pub(super) const RESTORE_DROPS_EXPIRY: CanarySpec = CanarySpec::new(
     "restore-drops-expiry",

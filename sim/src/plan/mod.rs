@@ -104,6 +104,9 @@ pub struct PlanHeader {
     /// The time of the state that is backed up and restored after the run (`world/restore.rs`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_ms: Option<u64>,
+    /// If set, all nodes keep their history for this long, whatever its size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_ms: Option<u64>,
     /// The workloads that the clients run.
     pub mix: WorkloadMix,
     /// The maximum number of steps, for each client that has a limit.
@@ -125,9 +128,12 @@ pub struct PlanHeader {
 }
 
 impl PlanHeader {
-    /// Returns the limits of a node's retained history. They vary with the node and the seed: no
-    /// history, tight limits on size or age, or limits that a run never reaches.
+    /// Returns the limits of a node's retained history. By default, they vary with the node and the
+    /// seed: no history, tight limits on size or age, or limits that a run never reaches.
     pub fn history_limits(&self, node: u64) -> HistoryLimits {
+        if let Some(retention) = self.history_ms.map(Duration::from_millis) {
+            return HistoryLimits { retention, ..UNLIMITED_HISTORY };
+        }
         let (seconds, bytes_max) = match (self.seed + node) % 6 {
             0 => (0, 0),
             1 => (3600, self.segment_bytes * 5),
@@ -317,6 +323,7 @@ mod tests {
             clients: 4,
             checks_service: true,
             backup_ms: Some(3000),
+            history_ms: Some(8000),
             recovery: None,
             mix: WorkloadMix::all_workloads(),
             steps: BTreeMap::new(),

@@ -31,6 +31,7 @@ pub(super) fn on_full_disks(seed: u64) -> Plan {
     builder.set_register_commands(&["SET", "GET", "STRLEN"]);
     let header = &mut builder.header;
     (header.mix.big_percent, header.mix.kilobytes) = (4, false);
+    header.mix.depth_max = 6; // with deeper pipelines, the search for a valid order often gives up
     (header.segment_bytes, header.snapshot_log_bytes) = (1 << 20, 64 << 20);
     (header.request_timeout_ms, header.heal_ms) = (2000, FORMED_MS + 9000);
     let at = FORMED_MS + builder.rng.below(500);

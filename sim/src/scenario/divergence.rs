@@ -9,6 +9,12 @@ use crate::ports::net::StreamScope;
 /// happens once or twice per run.
 pub(super) fn one_node(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, "divergence", if seed % 4 == 3 { 5 } else { 3 });
+    if seed % 5 >= 3 {
+        // The history keeps a snapshot after half of its retention time. Here, that is around the
+        // second divergence, and frequent snapshots let it get there before the repair.
+        builder.header.history_ms = Some(2 * (FORMED_MS + builder.rng.between(2000, 3500)));
+        builder.header.snapshot_log_bytes = 1024;
+    }
     for round in 0..builder.rng.between(1, 2) {
         let node = Target::Node(builder.random_node());
         let at = FORMED_MS + round * 3000 + builder.rng.below(500);

@@ -6,7 +6,9 @@ use crate::plan::{CutDirection, Fault, Plan, Target, Trigger, WorkloadKind};
 
 pub(super) fn plan(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, super::FORGOTTEN_FLAGS, 3);
-    builder.set_workloads(&[WorkloadKind::Registers]);
+    builder.set_workloads(&[WorkloadKind::Registers, WorkloadKind::Counters]);
+    // With more writes that get no reply, the search for a valid order would often give up.
+    builder.header.mix.depth_max = 4;
     builder.header.snapshot_log_bytes = builder.rng.pick(&[2048, 64 << 10]);
     let mut at = FORMED_MS;
     while at < HEAL_MS {

@@ -722,6 +722,7 @@ fn default_header(seed: u64, rng: &mut SimRng, nodes: u64) -> PlanHeader {
         clients: rng.between(4, 6),
         checks_service: false,
         backup_ms: None,
+        history_ms: None,
         recovery: None,
         maxmemory: 0,
         memory_limit: 0,
