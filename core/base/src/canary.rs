@@ -363,6 +363,8 @@ pub enum Canary {
     WatchMissesExpiry,
     /// Commands after WATCH do not wait until its precondition is recorded.
     WatchNotAwaited,
+    /// A connection stays open after its WATCH was rejected.
+    RejectedWatchIgnored,
     /// The commands of a transaction are logged one by one.
     ExecNotAtomic,
     /// DISCARD leaves the keys watched.

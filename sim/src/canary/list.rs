@@ -670,6 +670,13 @@ pub const ALL: &[CanarySpec] = &[
     )
     .found_in("watched-expiry", 10),
     CanarySpec::new(
+        "rejected-watch-ignored",
+        InjectedBug::Product(Canary::RejectedWatchIgnored),
+        "the commands that are pipelined after a rejected WATCH are served",
+        &["rejections"],
+    )
+    .found_in("rejected-watch", 10),
+    CanarySpec::new(
         "exec-not-atomic",
         InjectedBug::Product(Canary::ExecNotAtomic),
         "a transaction's commands are logged separately",

@@ -2,7 +2,7 @@
 //! repair.
 
 use super::builder::{FORMED_MS, PlanBuilder, cut};
-use crate::plan::{CutDirection, Fault, Impairment, Plan, Target, Trigger};
+use crate::plan::{CutDirection, Fault, Impairment, Plan, Target, Trigger, WorkloadKind};
 use crate::ports::net::StreamScope;
 
 /// A node's state diverges, and that node or another one fails around the time of the repair. This
@@ -62,4 +62,16 @@ pub(super) fn no_majority(seed: u64) -> Plan {
     let (after_ms, duration_ms) = (builder.rng.below(1200), builder.rng.between(20, 1500));
     builder.add(Trigger::At(at + after_ms), duration_ms, Fault::PowerCut { node, silent: false });
     builder.build()
+}
+
+/// While no majority agrees, the nodes reject the `WATCH` of a client that is already connected.
+pub(super) fn rejected_watch(seed: u64) -> Plan {
+    let mut plan = no_majority(seed);
+    let header = &mut plan.header;
+    // A client that is watching a key at that moment is disconnected, so there are many.
+    header.clients = 16;
+    header.mix.kinds = [WorkloadKind::Counters, WorkloadKind::Transactions].repeat(3);
+    header.mix.kinds.push(WorkloadKind::WatchedExpiry);
+    header.mix.pipelined_watch_percent = 100;
+    plan
 }

@@ -454,6 +454,11 @@ pub const ALL: &[Scenario] = &[
         plan: divergence::no_majority,
     },
     Scenario {
+        name: "rejected-watch",
+        description: "clients pipeline WATCH to nodes that disagree on their state",
+        plan: divergence::rejected_watch,
+    },
+    Scenario {
         name: "poison-request",
         description: "a request kills some or all nodes whenever they apply it",
         plan: poison::plan,

@@ -51,7 +51,7 @@ const CHECK_DESCRIPTIONS: &[(&str, &str)] = &[
     ("limiter-stuck", "a rate limiter never admitted another request"),
     ("availability", "a node did not serve clients after the faults had healed"),
     ("stability", "there was an unnecessary election, snapshot transfer or rejection"),
-    ("rejections", "a node rejected a request that it should have served"),
+    ("rejections", "a node rejected a request without reason, or served one after a lost WATCH"),
     ("sessions", "the sessions of an unreachable node did not expire in time"),
     ("discovery", "a client was sent to the wrong node"),
     ("client-progress", "a client completed no write while a majority served"),

@@ -170,7 +170,9 @@ impl ReplyQueue {
             error.code(),
             Some(Code::TryAgain | Code::Busy | Code::Loading | Code::OutOfMemory)
         );
-        if is_temporary || *error == errors::WATCH_TOO_LARGE {
+        if (is_temporary || *error == errors::WATCH_TOO_LARGE)
+            && !is_injected(Canary::RejectedWatchIgnored)
+        {
             coverage::reached(Mark::WatchRejected);
             self.close_after_replies();
         }
