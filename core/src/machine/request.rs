@@ -138,7 +138,6 @@ impl Executor<'_> {
                 u64::from(self.state.is_full_of_protected_keys());
             return RequestStatus::replied(Reply::Error(error));
         }
-        // The import at the first start sends its commands as the internal client.
         let evicts_for = Some(&request.body);
         let outcome = match request.body {
             RequestBody::Command(call) => self.atomically(evicts_for, |executor| {
@@ -158,6 +157,7 @@ impl Executor<'_> {
                 Ok(CallStatus::Replied(self.unblock(context, client, mode)))
             }
             RequestBody::Control(_) => {
+                // Only here, because the import at the first start is the internal client too.
                 let evicts_for = evicts_for.filter(|_| is_client);
                 let outcome = self.run_control(&request.body, context.source.node, evicts_for);
                 return RequestStatus::Outcome(outcome.unwrap_or_else(Outcome::from));

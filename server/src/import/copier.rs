@@ -11,7 +11,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::shard::SlotSet;
 use steadfast_core::state::load::LoadRoom;
 use steadfast_replication::ports::{LocalBoxFuture, Stream};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::ImportError;
 use super::account::{Account, SourceKeys};
@@ -32,6 +32,8 @@ use crate::redis_format::{RdbEntry, RdbItem, convert_payload};
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often to ask whether another load has ended. Its tool may have been killed a moment ago.
 const BEGIN_ATTEMPTS_MAX: u32 = 250;
+/// How long a target may take to give the keys of an import their true expiry times.
+const EXPIRY_TIMES_TIMEOUT: Duration = Duration::from_secs(600);
 /// The setting that is applied last, because it can make the target refuse all writes.
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 /// How often to ask a target that is evicting, but whose data does not shrink because of other
@@ -284,20 +286,23 @@ impl Copier {
         self.stats.has_started = true;
         if self.options.existing == ExistingData::Flush {
             self.query_ok(&[b"LOAD", b"FLUSH"]).await?;
+            // The keys that were evicted so far were the target's own.
+            self.target.account.follow(vec![Effect::Flush(None)]);
         }
         Ok(())
     }
 
     async fn begin_load(&mut self) -> Result<(), ImportError> {
         let begin: [&[u8]; 3] = [b"LOAD", b"BEGIN", b"POSTPONE"];
-        let (begin, mut attempts) = (&begin[..2 + usize::from(self.options.has_commands)], 0);
+        let begin = &begin[..2 + usize::from(self.options.has_commands)];
+        let (started, mut attempts) = (Instant::now(), 0);
         while let Err(error) = self.query_ok(begin).await {
             if error.code() != Some(Code::TryAgain) || attempts == BEGIN_ATTEMPTS_MAX {
                 return Err(error);
             }
             // In the other phases, the target is restoring expiry times.
             attempts += u32::from(matches!(self.status().await?.text("phase"), "running" | "none"));
-            sleep(RETRY_DELAY).await;
+            wait_for_expiry_times(started).await?;
         }
         Ok(())
     }
@@ -733,8 +738,9 @@ impl Copier {
         }
         self.send_notes().await?;
         self.query_ok(&[b"LOAD", b"END"]).await?;
+        let started = Instant::now();
         while self.status().await?.text("phase") == "ending" {
-            sleep(RETRY_DELAY).await;
+            wait_for_expiry_times(started).await?;
         }
         if self.count_evicted_keys() {
             self.stats.keys = self.status.keys(); // commands may have created the evicted keys
@@ -755,6 +761,14 @@ impl Copier {
         }
         self.send(&args.iter().map(Vec::as_slice).collect::<Vec<_>>()).await
     }
+}
+
+/// Pauses before the next question to a target that has been restoring expiry times since `started`.
+async fn wait_for_expiry_times(started: Instant) -> Result<(), ImportError> {
+    sleep(RETRY_DELAY).await;
+    (started.elapsed() < EXPIRY_TIMES_TIMEOUT)
+        .then_some(())
+        .ok_or(ImportError::ExpiryTimes(EXPIRY_TIMES_TIMEOUT))
 }
 
 /// Returns whether a command that RediSearch has logged leaves all keys unchanged. `name` is in upper

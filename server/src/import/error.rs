@@ -55,6 +55,12 @@ pub enum ImportError {
     )]
     NoReply(Duration),
     #[error(
+        "the target node has not restored the expiry times of an import within {} s. Check it with \
+         `steadfast status`",
+        .0.as_secs()
+    )]
+    ExpiryTimes(Duration),
+    #[error(
         "the data needs {} of memory, and the target has room for {}. Raise `maxmemory`, or give \
          the smallest node more memory{}",
         format_bytes(*.needed),

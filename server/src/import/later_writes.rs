@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use steadfast_core::base::stamp::Stamp;
 use steadfast_core::commands::{expires_at_once, resolve};
 use steadfast_core::entry::{self, BatchPart, Call, Op, Proposal, Request, RequestBody};
+use steadfast_core::machine::control::Control;
 use steadfast_core::spec::{Categories, Flags, KeyAccess, KeyFlags, Keys};
 use steadfast_replication::types::DatabaseSet;
 
@@ -133,7 +134,8 @@ impl LaterWrites {
         self.with_consumers.contains(&key)
     }
 
-    /// Returns whether an earlier undo of the same flush has restored this collection.
+    /// Returns whether an earlier undo of the same flush has restored this collection, and the
+    /// leader has not evicted it since.
     pub(super) fn is_restored(&self, key: KeyId) -> bool {
         self.restored.contains(&key)
     }
@@ -198,7 +200,13 @@ impl RequestReader {
                 let is_watched = calls.watches().next().is_some();
                 calls.calls().for_each(|it| self.add_call(&it, stamp, is_watched));
             }
-            RequestBody::Unblock { .. } | RequestBody::Control(_) => {}
+            RequestBody::Unblock { .. } | RequestBody::Control(_) => {
+                if let Some(Control::Evict(victims)) = Control::of(&request.body) {
+                    for (key, _) in victims.keys() {
+                        self.writes.restored.remove(&KeyId::new(victims.db.into(), key));
+                    }
+                }
+            }
         }
     }
 

@@ -127,13 +127,15 @@ impl ImportStats {
     /// Returns a line with names for each kind of key that was not loaded.
     pub fn name_keys(&self) -> impl Iterator<Item = String> {
         let kept = [
-            (&self.newer, "not restored, named by a later write", EXAMPLES_MAX),
+            (&self.newer, "not restored, written or deleted since", EXAMPLES_MAX),
             (&self.deleted_later, "not restored, deleted since", NAMES_MAX),
         ];
         let left_out = self.left_out.iter().map(|(reason, keys)| match reason {
             LeftOut::Unmerged => (keys, "left out, written since and not merged", NAMES_MAX),
-            LeftOut::NoRoom => (keys, "left out, no room", NAMES_MAX),
-            LeftOut::NoFreeMemory => (keys, "left out, no free memory", EXAMPLES_MAX),
+            LeftOut::NoRoom => (keys, "left out, does not fit", NAMES_MAX),
+            LeftOut::NoFreeMemory => {
+                (keys, "left out, cache entry without free memory", EXAMPLES_MAX)
+            }
             LeftOut::Evicted => (keys, "left out, evicted", EXAMPLES_MAX),
         });
         let lists = kept.into_iter().chain(left_out).filter(|(keys, ..)| keys.count > 0);

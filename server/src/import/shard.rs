@@ -75,7 +75,7 @@ pub fn check_command(args: &[Vec<u8>]) -> Result<(), ImportError> {
 #[derive(Debug, Default)]
 pub(super) struct SourceShards {
     names: BTreeSet<String>,
-    /// The database, the name without its hash tag, and the options of each feed that the target gets.
+    /// The database, the [`feed_name`] and the options of each feed that the target gets.
     feeds: Vec<(u64, Argv)>,
     /// The feeds of earlier shards to which no feed of the current shard is equal so far.
     unmatched: Vec<(u64, Argv)>,
@@ -94,8 +94,7 @@ impl SourceShards {
     /// shards have recorded different events, but in one target each would record all of them.
     pub(super) fn add_feed(&mut self, db: u64, command: &Argv) -> bool {
         let (key, options) = (&command[2], &command[3..]);
-        let name = key.strip_suffix(b"}").and_then(|it| it.rsplitn(2, |byte| *byte == b'{').nth(1));
-        let feed = (db, [&[name.unwrap_or(key).to_vec()], options].concat());
+        let feed = (db, [&[feed_name(key)], options].concat());
         let equal = self.unmatched.iter().position(|it| *it == feed);
         match equal {
             Some(at) => drop(self.unmatched.swap_remove(at)),
@@ -103,6 +102,25 @@ impl SourceShards {
         }
         equal.is_none()
     }
+}
+
+/// Returns the key of a feed without what a move of slots can change or add: hash tags, and a final
+/// number after a colon (`keys_in_slots` in `core/src/state/tables/feeds.rs`).
+fn feed_name(key: &[u8]) -> Vec<u8> {
+    let parts = key.split_inclusive(|byte| *byte == b'}');
+    let mut name: Vec<u8> = parts
+        .flat_map(|part| match part.iter().rposition(|byte| *byte == b'{') {
+            Some(start) if part.ends_with(b"}") => &part[..start],
+            _ => part,
+        })
+        .copied()
+        .collect();
+    while let Some(at) = name.iter().rposition(|byte| *byte == b':')
+        && name[at + 1..].iter().all(u8::is_ascii_digit)
+    {
+        name.truncate(at);
+    }
+    name
 }
 
 /// Selects the steps for one shard.
@@ -191,5 +209,28 @@ impl ShardFilter {
             Route::OneShard => is_first,
         };
         Ok(Vec::from_iter(is_selected.then(|| args.clone())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn feed_that_a_move_has_renamed_is_restored_once() {
+        let command = |key| ["FEED", "SET", key, "CHANNELS", "*"].map(Vec::from).to_vec();
+        for (first, second, is_needed) in [
+            ("events", "events{b}", false),
+            ("events{a}", "events{b}:2", false),
+            ("{a}events", "{b}{a}events", false),
+            ("a{x}b:7", "{y}a{x}b:7:2", false),
+            ("events{a}", "orders{b}", true),
+        ] {
+            let mut shards = SourceShards::default();
+            shards.begin("one");
+            assert!(shards.add_feed(0, &command(first)));
+            shards.begin("two");
+            assert_eq!(shards.add_feed(0, &command(second)), is_needed, "{first} and {second}");
+        }
     }
 }

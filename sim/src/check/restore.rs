@@ -82,6 +82,8 @@ pub struct Undo<'a> {
     pub after: &'a StateMachine,
     /// The keys that were deleted since the flush, and the strings that a write has named.
     pub kept: &'a [&'a str],
+    /// The only collection that must be left out because it was written since.
+    pub unmerged: &'a str,
     /// The report of the last attempt.
     pub stats: &'a ImportStats,
     /// Whether a fault has ended an earlier attempt.
@@ -148,6 +150,12 @@ impl Undo<'_> {
         if !kept.is_subset(&reported) || finds_own_keys && !self.is_repeated {
             return Err(format!("the newer keys are {kept:?}, but the report is {stats:?}"));
         }
+        let mut unmerged = names_in(stats.left_out.get(&LeftOut::Unmerged));
+        // A feed that the first attempt has merged may have been trimmed since.
+        unmerged.retain(|it| !(self.is_repeated && it.starts_with("feed:")));
+        if !unmerged.iter().eq([self.unmerged]) {
+            return Err(format!("only {} cannot be merged, but not {unmerged:?}", self.unmerged));
+        }
         check_total(stats, keys.len())
     }
 
@@ -175,6 +183,11 @@ impl Undo<'_> {
             return Err(format!("these keys have yielded to later writes: {refused:?}"));
         }
         let fits = |bytes| self.after.memory_limit().is_none_or(|limit| bytes <= limit);
+        // A feed grows during the load, so the sum of the two states is not enough.
+        let bytes = self.before.used_bytes().max(self.after.used_bytes()) + self.past.used_bytes();
+        if fits(bytes) && self.stats.left_out.keys().any(|reason| *reason != LeftOut::Unmerged) {
+            return Err(format!("all keys fit, but the report is {:?}", self.stats));
+        }
         if fits(self.before.used_bytes() + needed)
             && !self.is_repeated
             && self.evicted_keys() > EVICTED_KEYS_MAX

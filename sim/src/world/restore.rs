@@ -223,9 +223,9 @@ impl Operator {
             return Err("the undo has rebuilt a state that is too old".into());
         }
         let kept = &["register:1", "register:2", "register:3", "deleted"];
-        let after = &self.state_after_load();
-        Ok(restore::Undo { past: &past, before: &before, after, kept, stats: &stats, is_repeated }
-            .check())
+        let (past, before, after) = (&past, &before, &self.state_after_load());
+        let (unmerged, stats) = ("register:user", &stats);
+        Ok(restore::Undo { past, before, after, kept, unmerged, stats, is_repeated }.check())
     }
 
     /// Returns the state before the last flush, and the report of its undo.

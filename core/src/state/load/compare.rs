@@ -64,13 +64,13 @@ pub(super) fn is_equal(loaded: &Value, existing: &Value, work: &Work) -> bool {
     }
 }
 
-/// Returns whether `existing` has all fields, members or stream entries of `loaded`. That is never
-/// so for lists, because two equal elements are two jobs.
+/// Returns whether `existing` has all members, stream entries, or fields and their values of
+/// `loaded`. That is never so for lists, because two equal elements are two jobs.
 pub(super) fn is_subset(loaded: &Value, existing: &Value, work: &Work) -> bool {
     charge(loaded, work);
     match (loaded, existing) {
         (Value::Hash(loaded), Value::Hash(existing)) => {
-            loaded.iter().all(|(field, _)| existing.as_ref().get(field).is_some())
+            loaded.iter().all(|(field, value)| existing.as_ref().get(field) == Some(value))
         }
         (Value::Set(loaded), Value::Set(existing)) => {
             loaded.iter().all(|member| existing.as_ref().contains(&member))

@@ -21,7 +21,7 @@ pub enum LoadMode {
     Keep,
     /// It gets the loaded elements, if both are collections of the same type.
     Merge,
-    /// It is left unchanged. The outcome tells whether it has all loaded fields or members.
+    /// It is left unchanged. The outcome tells whether it contains the whole loaded value.
     Compare,
     /// Like `Compare`, but a missing key stays missing.
     CompareOnly,

@@ -22,6 +22,9 @@ use crate::types::{LastFlush, LogEntry};
 
 /// How many protected bases may exceed the default size limit.
 const PROTECTED_BASES_MAX: usize = 3;
+/// How many other snapshots the default size limit allows, which counts only the log. Only a node
+/// that keeps receiving snapshots would have more.
+const SNAPSHOTS_MAX: usize = 5;
 /// Two bases are far apart if the log between them has this fraction of the size limit, or if they
 /// differ by this fraction of the retention time. A trim then keeps most of the history.
 const SPACING_BYTES_DIVISOR: u64 = 3;
@@ -221,6 +224,10 @@ impl RetainedFiles {
         }
         dropped.extend(self.drop_close_snapshots(current, first_segment));
         dropped.extend(self.drop_segments(current, &ProtectedBases::new()));
+        while limits.is_auto && self.snapshots.len() > SNAPSHOTS_MAX + self.protected(current).len()
+        {
+            dropped.extend(self.shrink(current));
+        }
         let bytes_max =
             limits.bytes_max.saturating_sub(if limits.is_auto { tail_bytes } else { 0 });
         let counted_bytes = if limits.is_auto { Self::log_bytes } else { Self::bytes };

@@ -403,6 +403,23 @@ fn frequent_snapshots_do_not_shorten_the_history() {
 }
 
 #[test]
+fn received_snapshots_do_not_pile_up() {
+    run(async {
+        let disk = MemoryDisk::default();
+        let mut harness = start(&disk).await;
+        let limits = HistoryLimits { is_auto: true, ..LIMITS };
+        harness.send(LogRequest::TrimHistory(HistoryPolicy { limits, ..Default::default() })).await;
+        for _ in 0..12 {
+            append(&mut harness, 2).await;
+            assert!(harness.execute(&LogOp::Install { ahead: 2, contradicting: false }).await);
+            assert!(harness.execute(&LogOp::Idle).await);
+        }
+        let names = disk.files().into_keys().filter(|name| name.starts_with("history-snapshot"));
+        assert_eq!(names.count(), 5);
+    });
+}
+
+#[test]
 fn snapshot_after_a_gap_in_the_log_is_kept() {
     run(async {
         let disk = MemoryDisk::default();

@@ -400,20 +400,18 @@ fn first_start_evicts_expired_keys_first() {
 fn undo_merges_emptied_collections_and_names_those_that_it_leaves_out() {
     let site = Site::new(&[]);
     site.run("RPUSH jobs a a; ZADD due 1 a; SADD admins ann bob; HSET cart a 1; HSET same a 1");
-    site.run("XADD s 5 n 1; RPUSH retyped 1; FLUSHALL");
-    site.run(
-        "RPUSH jobs a; LREM jobs 0 a; ZREM due a; SREM admins bob; HSET cart b 2; HSET same a 2",
-    );
-    site.run("XADD s 5 n 2; SADD retyped 1");
+    site.run("XADD s 5 n 1; RPUSH retyped 1; HSET job:1 data old; FLUSHALL");
+    site.run("RPUSH jobs a; LREM jobs 0 a; ZREM due a; SREM admins bob; HSET cart b 2");
+    site.run("XADD s 5 n 2; SADD retyped 1; HSET same a 1 b 2; HSET job:1 data new");
     let text = site.undo(LEFT_OUT);
-    assert!(text.contains("restored 2 keys, kept 1 newer key, left out 4 keys"), "{text}");
+    assert!(text.contains("restored 2 keys, kept 1 newer key, left out 5 keys"), "{text}");
     assert!(
-        ["`admins`", "`cart`", "`s`", "`retyped`"].iter().all(|it| text.contains(it)),
+        ["`admins`", "`cart`", "`s`", "`retyped`", "`job:1`"].iter().all(|it| text.contains(it)),
         "{text}"
     );
     let lengths = || ["LLEN jobs", "ZCARD due", "SCARD admins", "HLEN cart"].map(|it| site.run(it));
     assert_eq!(lengths(), ["2", "1", "0", "1"]);
-    site.run("DEL s retyped admins");
+    site.run("DEL s retyped admins job:1");
     tool(&site.node, "undo --merge c* --dir", site.dir.path(), 0);
     assert_eq!(lengths(), ["2", "1", "0", "2"]);
 }
@@ -429,6 +427,35 @@ fn repeated_undo_restores_only_the_queues_that_were_left_out() {
     site.undo(0);
     let lengths = ["drained", "jobs", "large"].map(|key| site.run(&format!("LLEN {key}")));
     assert_eq!(lengths, ["0", "1", "1500"]);
+}
+
+#[test]
+fn repeated_undo_restores_a_queue_that_was_evicted_after_the_first() {
+    let site = Site::new(&CACHE);
+    site.run("RPUSH jobs 1 2; EXPIRE jobs 9999; FLUSHALL");
+    site.undo(0);
+    (0..5).for_each(|round| site.fill(&format!("SET new:{round}:#"), 1000));
+    assert_eq!(site.run("CONFIG SET maxmemory 0; EXISTS jobs"), "0");
+    site.undo(0);
+    assert_eq!(site.run("LLEN jobs"), "2");
+}
+
+#[test]
+fn restore_reports_the_keys_that_an_unfinished_index_displaces() {
+    let (source, target) = (Site::new(&CACHE), Site::new(&CACHE));
+    (0..5).for_each(|round| source.fill(&format!("HSET doc:{round}:# number # text"), 500));
+    source.run("MULTI; SET marker 1; FT.CREATE docs SCHEMA number NUMERIC text TEXT; EXEC");
+    let dir = source.dir.path().to_str().expect("the path is UTF-8");
+    let run = |args: &[&str]| {
+        let output = steadfast(args).args(["--dir", dir]).output().expect("the tool starts");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    // Unlike a backup, this state is certain to be from before the index was complete.
+    let (change, file) = (run(&["history", "key", "marker"]), format!("{dir}/backup.rdb"));
+    run(&["export", &file, "--to", change.split(' ').nth(1).expect("the entry has an index")]);
+    let text = tool(&target.node, "restore", Path::new(&file), LEFT_OUT);
+    assert!(text.contains("had not finished a search index") && text.contains("`doc:"), "{text}");
 }
 
 #[test]

@@ -97,7 +97,8 @@ pub(crate) struct RestoreArgs {
     /// cluster gets them anyway.
     #[arg(long)]
     pub(crate) with_users: bool,
-    /// Load a backup even if it does not fit, and let the target evict keys under its policy.
+    /// Load a backup even if it does not fit, and let the target evict keys under its policy. The
+    /// keys of a cluster's own history never need this flag.
     #[arg(long)]
     pub(crate) evict: bool,
     /// The patterns of --merge, if the command is `steadfast undo`.
@@ -107,7 +108,8 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Delete all data on the target node first. With --to: delete the keys that --match and --db
-    /// select, and that did not exist at that point or would have expired.
+    /// select, and that did not exist at that point or would have expired. The whole state of
+    /// another cluster is loaded like a backup.
     #[arg(long)]
     pub(crate) empty_first: bool,
     /// The target node.

@@ -148,6 +148,7 @@ enum Ending {
 impl Ending {
     /// Adds what the copy may lack to `done`, which describes the data that was written.
     fn conclude(self, stats: &ImportStats, done: String) -> Result<String, TransferError> {
+        print_notice("note: ACL users, passwords and settings are not copied");
         let conclude = |done: String| conclude(stats, &done, "--empty-first before you switch");
         let CopyReport { has_scanned, unread } = match self {
             Self::SourceLost => return Err(TransferError::SourceLost { done }),

@@ -57,6 +57,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
     match (args.to, &args.file) {
         (Some(point), _) => run(restore_past::run(args, point)),
         (None, file) => run(async {
+            connect(&args.target).await?; // opening a backup in a bucket downloads it
             files::restore(args, files::open_backup(file.as_ref().expect("clap requires a file"))?)
                 .await
         }),

@@ -256,8 +256,8 @@ fn notes(stats: &ImportStats) -> String {
     if stats.ignored_users > 0 {
         notes = format!(
             "{notes}. The target keeps its own users and passwords, and did not get the {} of the \
-             source. To get them, with their old passwords, load a backup with `steadfast restore \
-             FILE --empty-first --with-users`",
+             source. To get them, with their old passwords, replace all data with `steadfast \
+             restore FILE --empty-first --with-users`",
             counted(stats.ignored_users, "ACL user")
         );
     }

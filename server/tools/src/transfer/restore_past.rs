@@ -62,6 +62,10 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     if must_be_own && args.dirs().iter().all(is_other) {
         return Err(TransferError::OtherCluster);
     }
+    let is_own = |dir: &DirArgs| dir.cluster_id().is_some_and(|id| ids.contains(&id));
+    if (args.with_settings || args.with_users) && args.dirs().iter().any(is_own) {
+        return Err(TransferError::SettingsWithKeys);
+    }
     let (origins, inputs) = read_all(args, point, &ids)?;
     let parts = Part::assign(&inputs, &mut targets, args.empty_first)?;
     // The cluster of an archive in a bucket is known only now.
@@ -124,7 +128,13 @@ fn flags_to_repeat(args: &RestoreArgs, point: Point, origins: &[Origin]) -> Stri
     match origins {
         [origin] if args.merge.is_some() => format!("--flush {}", origin.position.index + 1),
         [origin] => format!("--to {}", origin.position.argument()),
-        _ if args.merge.is_some() => "the same --dir flags".to_owned(),
+        _ if args.merge.is_some() => {
+            let flushes = origins.iter().map(|origin| {
+                let name = origin.layout.as_ref().map_or("", Layout::name);
+                format!("--flush {} for shard {name}", origin.position.index + 1)
+            });
+            format!("one --dir at a time ({})", flushes.collect::<Vec<_>>().join(", "))
+        }
         _ => format!("--to {point}"),
     }
 }
