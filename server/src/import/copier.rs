@@ -202,7 +202,12 @@ impl Copier {
     /// # Errors
     /// The connection fails, or the user is not an administrator.
     pub async fn status(&mut self) -> Result<&TargetStatus, ImportError> {
-        self.status = TargetStatus::parse(&self.query_ok(&[b"LOAD", b"STATUS"]).await?)?;
+        let reply =
+            self.query_ok(&[b"LOAD", b"STATUS"]).await.map_err(|error| match error.code() {
+                Some(Code::Generic) => ImportError::NoLoadCommand,
+                _ => error,
+            });
+        self.status = TargetStatus::parse(&reply?)?;
         Ok(&self.status)
     }
 

@@ -42,8 +42,13 @@ pub enum ImportError {
          set REDIS_PASSWORD"
     )]
     NoPassword,
-    #[error("the target node refused {command}: {error}")]
+    #[error("the target node refused {command}: {}", .error.trim_end_matches(['.', ' ']))]
     Refused { command: String, error: String },
+    #[error(
+        "the target has no LOAD command, so it is not a Steadfast node, or has renamed the command. \
+         Nothing was changed. Check -h and -p"
+    )]
+    NoLoadCommand,
     #[error(
         "the target node holds {0} keys, and nothing was changed. If they are left over from an \
          earlier import or are not needed, use --empty-first to delete them all first"
@@ -65,7 +70,11 @@ pub enum ImportError {
          the smallest node more memory{}",
         format_bytes(*.needed),
         format_bytes(*.available),
-        if *.can_evict { ". To load it anyway and evict keys, add --evict" } else { "" }
+        if *.can_evict {
+            ". To load it anyway and evict keys, add --evict"
+        } else {
+            ". Its maxmemory-policy evicts no keys"
+        }
     )]
     TooLarge { needed: u64, available: u64, can_evict: bool },
     #[error(

@@ -124,10 +124,17 @@ impl ImportStats {
         self.left_out.values().map(|keys| keys.count).sum()
     }
 
+    /// Returns the number of supported keys that were counted, whatever happened to them.
+    pub fn source_keys(&self) -> u64 {
+        let present = self.keys + self.merged + self.equal + self.restored_earlier;
+        let kept = self.newer.count + self.deleted_later.count;
+        present + kept + self.expired_keys + self.skipped_locks + self.left_out_count()
+    }
+
     /// Returns a line with names for each kind of key that was not loaded.
     pub fn name_keys(&self) -> impl Iterator<Item = String> {
         let kept = [
-            (&self.newer, "not restored, written or deleted since", EXAMPLES_MAX),
+            (&self.newer, "not restored, a later write command has used the key", EXAMPLES_MAX),
             (&self.deleted_later, "not restored, deleted since", NAMES_MAX),
         ];
         let left_out = self.left_out.iter().map(|(reason, keys)| match reason {

@@ -36,11 +36,7 @@ fn names_of(items: &Items) -> Names {
 
 /// Checks that a report has counted each of `keys` keys once.
 fn check_total(stats: &ImportStats, keys: usize) -> Result<(), String> {
-    let present = stats.keys + stats.merged + stats.equal + stats.restored_earlier;
-    let skipped =
-        stats.newer.count + stats.deleted_later.count + stats.expired_keys + stats.skipped_locks;
-    let total = present + skipped + stats.left_out_count();
-    (total == keys as u64)
+    (stats.source_keys() == keys as u64)
         .then_some(())
         .ok_or_else(|| format!("the source has {keys} keys, but the report is {stats:?}"))
 }

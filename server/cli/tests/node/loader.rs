@@ -336,6 +336,17 @@ fn undo_stays_in_its_database_and_its_cluster() {
 }
 
 #[test]
+fn restore_says_if_its_point_or_its_pattern_selects_nothing() {
+    let site = Site::new(&[]);
+    site.run("SET session:1 a");
+    let restore = |line, code| tool(&site.node, line, site.dir.path(), code);
+    assert!(restore("restore --to 0 --dir", 1).contains("before the first write"));
+    assert!(
+        restore("restore --to latest --match sesion:* --dir", 0).contains("no key was selected")
+    );
+}
+
+#[test]
 fn restored_keys_are_evicted_before_later_writes() {
     let site = Site::new(&CACHE);
     site.fill("SET old:#", 1900);

@@ -90,10 +90,14 @@ pub(super) enum TransferError {
     Incomplete(String),
     #[error(
         "the history in --dir belongs to another cluster than the target node. Nothing was changed. \
-         Check --dir, -h and -p. To copy its keys into this cluster anyway, add --other-cluster. \
-         To delete the target's keys first, add --empty-first too"
+         Check --dir, -h and -p. To copy its keys into this cluster anyway, add --other-cluster"
     )]
     OtherCluster,
+    #[error(
+        "entry {0} is from before the first write, so there are no keys. Nothing was changed. A \
+         time ago needs a unit, as in `--to 10m`"
+    )]
+    BeforeFirstWrite(u64),
     #[error(
         "{} is a directory. Nothing was changed. Name one backup in it, or pass an archive with \
          --dir and --to",
@@ -204,6 +208,11 @@ pub(super) fn conclude(
     again: &str,
 ) -> Result<String, TransferError> {
     stats.name_keys().for_each(print_notice);
+    if stats.skipped_locks > 0 {
+        print_notice(
+            "note: keys from SET NX with a TTL count as locks. --with-locks restores them",
+        );
+    }
     let mut sentences = vec![format!("{done}{}", notes(stats))];
     let unmerged = stats.left_out.get(&LeftOut::Unmerged).map_or(0, |keys| keys.count);
     if unmerged > 0 {
@@ -222,6 +231,9 @@ pub(super) fn conclude(
             "To get the keys that do not fit, raise `maxmemory` or add memory, and run the command \
              again with {again}"
         ));
+        if stats.left_out.contains_key(&LeftOut::NoFreeMemory) {
+            sentences.push("Keys that match `evict-protect-keys` get room by eviction".into());
+        }
     }
     if !stats.is_complete() {
         sentences.push(format!("Left out unsupported data: {}", stats.describe_omitted()));
@@ -250,8 +262,9 @@ fn notes(stats: &ImportStats) -> String {
     }
     if stats.restored_users > 0 {
         let users = counted(stats.restored_users, "ACL user");
-        notes =
-            format!("{notes}. The backup also defines {users}, so clients may now need a password");
+        notes = format!(
+            "{notes}. The backup also defines {users}, so clients may now need the passwords of the source"
+        );
     }
     if stats.ignored_users > 0 {
         notes = format!(

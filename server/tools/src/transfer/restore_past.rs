@@ -190,6 +190,9 @@ fn read(dir: &DirArgs, point: Point, args: &RestoreArgs) -> Result<(Origin, Inpu
         None if args.missing_only => LaterKeys::Keep,
         None => LaterKeys::Replace,
     };
+    if past.machine.cluster_id() == 0 {
+        return Err(TransferError::BeforeFirstWrite(past.position.index));
+    }
     let origin = Origin {
         cluster_id: past.machine.cluster_id(),
         layout: past.machine.shard().cloned(),
@@ -326,6 +329,11 @@ fn report(
     match result {
         Err(error) if !stats.has_started => Err(TransferError::NothingWritten(error.into())),
         Err(error) => Err(TransferError::PartlyRestored { done, point, source: error.into() }),
-        Ok(()) => conclude(stats, &done, &point),
+        Ok(()) => {
+            if stats.source_keys() == 0 {
+                print_notice("warning: no key was selected. Check the point, --match and --db");
+            }
+            conclude(stats, &done, &point)
+        }
     }
 }
