@@ -211,6 +211,17 @@ impl Copier {
         Ok(&self.status)
     }
 
+    /// Returns the index of the last entry that the target has applied, or `None` if the user may not
+    /// run INFO.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub async fn applied_index(&mut self) -> Result<Option<u64>, ImportError> {
+        let Reply::Bulk(text) = self.query(&[b"INFO", b"raft"]).await? else { return Ok(None) };
+        let text = String::from_utf8_lossy(&text);
+        Ok(text.lines().find_map(|line| line.strip_prefix("raft_applied_index:")?.parse().ok()))
+    }
+
     /// Inspects the target before the import, and checks its existing data against the options.
     /// Nothing is changed until the first data arrives.
     pub fn begin(&mut self, options: CopyOptions) -> LocalBoxFuture<'_, Result<(), ImportError>> {

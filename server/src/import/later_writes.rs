@@ -55,6 +55,7 @@ pub struct LaterWrites {
     with_consumers: BTreeSet<KeyId>,
     restored: BTreeSet<KeyId>,
     first_missing: Option<u64>,
+    last_index: u64,
 }
 
 impl LaterWrites {
@@ -75,6 +76,7 @@ impl LaterWrites {
                 reader.writes.first_missing.get_or_insert(index);
             }
             let Ok(logged) = logged else { break };
+            reader.writes.last_index = logged.index;
             let Ok((stamp, ops)) = entry::decode_entry(logged.state_machine_payload()) else {
                 continue;
             };
@@ -121,6 +123,11 @@ impl LaterWrites {
         self.first_missing
     }
 
+    /// Returns the index of the last entry that was read.
+    pub const fn last_index(&self) -> u64 {
+        self.last_index
+    }
+
     pub(super) fn of_key(&self, key: KeyId) -> Option<LaterWrite> {
         self.written.binary_search_by_key(&key, |(key, _)| *key).ok().map(|at| self.written[at].1)
     }
@@ -139,6 +146,20 @@ impl LaterWrites {
     pub(super) fn is_restored(&self, key: KeyId) -> bool {
         self.restored.contains(&key)
     }
+}
+
+/// Returns whether an undo of the flush in entry `flush_index` has restored a collection in the
+/// entry with this payload.
+pub fn has_restored_collection(payload: &[u8], flush_index: u64) -> bool {
+    let Ok((stamp, ops)) = entry::decode_entry(payload) else { return false };
+    let mut reader = RequestReader { flush_index, ..RequestReader::default() };
+    for op in ops {
+        if let Ok(Op::Proposal(Proposal { part: BatchPart::Whole, bytes, .. })) = op {
+            let requests = entry::decode_whole_batch(bytes).into_iter().flatten();
+            requests.for_each(|request| reader.add_request(&request, stamp));
+        }
+    }
+    !reader.writes.restored.is_empty()
 }
 
 /// Turns the proposals of one gateway into batches.

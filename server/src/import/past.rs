@@ -134,7 +134,7 @@ fn entries_of(batch: Vec<ImportStep>) -> impl Iterator<Item = RdbEntry> {
 /// What happens to the keys that were written after a past state.
 #[derive(Debug)]
 pub enum LaterKeys {
-    /// They get their old values.
+    /// They get their old values, unless they are locks now and the filter skips locks.
     Replace,
     /// Those that exist are kept.
     Keep,
@@ -142,7 +142,8 @@ pub enum LaterKeys {
     Undo {
         /// The writes since the flush.
         writes: LaterWrites,
-        /// The glob patterns of the collections that are merged unless they were deleted.
+        /// The glob patterns of the keys that hold the data of jobs. They never yield to later
+        /// writes, and collections among them are merged unless they were deleted.
         merged: Vec<Vec<u8>>,
     },
 }
@@ -191,10 +192,11 @@ impl PastSelection {
     }
 
     /// Returns the pass of a key in an undo, and makes a key that yields the first to be evicted.
-    fn undo_pass(&self, entry: &mut RdbEntry) -> Pass {
-        let mut patterns = self.protected_patterns.split_whitespace();
+    fn undo_pass(&self, entry: &mut RdbEntry, merged: &[Vec<u8>]) -> Pass {
+        let protected = self.protected_patterns.split_whitespace().map(str::as_bytes);
+        let mut patterns = protected.chain(merged.iter().map(Vec::as_slice));
         let is_protected =
-            is_lock(entry) || patterns.any(|pattern| glob::matches(pattern.as_bytes(), &entry.key));
+            is_lock(entry) || patterns.any(|pattern| glob::matches(pattern, &entry.key));
         let is_cached = entry.expires_at.is_some() && !is_protected;
         let is_string = entry.value_type == Some(TypeName::String);
         let pass = match (entry.is_queue(), is_cached) {
@@ -264,13 +266,14 @@ impl Selection for PastSelection {
         let id = KeyId::new(entry.db, &entry.key);
         entry.digest = self.source.digests.get(&id).copied().unwrap_or(0);
         match &self.source.later {
-            LaterKeys::Replace => entry.mode = LoadMode::Replace,
+            LaterKeys::Replace if self.filter.restores_locks => entry.mode = LoadMode::Replace,
+            LaterKeys::Replace => entry.mode = LoadMode::ReplaceUnlessLock,
             LaterKeys::Keep => entry.mode = LoadMode::Keep,
             LaterKeys::Undo { writes, merged } => {
                 entry.mode = undo_mode(entry, writes, merged, stats)?;
                 entry.grows_right = writes.grows_right(id);
                 entry.has_consumers = writes.has_consumers(id);
-                return Some(self.undo_pass(entry));
+                return Some(self.undo_pass(entry, merged));
             }
         }
         Everything.select_key(entry, stats)

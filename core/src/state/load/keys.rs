@@ -177,6 +177,7 @@ impl<'a> KeyLoader<'a> {
                     Err(LoadOutcome::Equal)
                 }
                 LoadMode::Replace => Ok(None),
+                LoadMode::ReplaceUnlessLock if !record.is_lock() => Ok(None),
                 LoadMode::Compare | LoadMode::CompareOnly
                     if !compare::is_subset(value, existing, work) =>
                 {

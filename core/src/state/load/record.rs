@@ -25,11 +25,19 @@ pub enum LoadMode {
     Compare,
     /// Like `Compare`, but a missing key stays missing.
     CompareOnly,
+    /// Like `Replace`, but a lock-like key is left unchanged.
+    ReplaceUnlessLock,
 }
 
 impl LoadMode {
-    const ALL: [Self; 5] =
-        [Self::Replace, Self::Keep, Self::Merge, Self::Compare, Self::CompareOnly];
+    const ALL: [Self; 6] = [
+        Self::Replace,
+        Self::Keep,
+        Self::Merge,
+        Self::Compare,
+        Self::CompareOnly,
+        Self::ReplaceUnlessLock,
+    ];
 }
 
 /// The memory that the keys of a command may use.

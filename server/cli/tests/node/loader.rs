@@ -517,6 +517,51 @@ fn undo_evicts_cache_entries_for_jobs() {
 }
 
 #[test]
+fn undo_evicts_cache_entries_for_the_data_of_jobs() {
+    let site = Site::new(&CACHE);
+    site.fill("HSET rq:job:# data", 20);
+    site.fill("SETEX own:# 9999", 20);
+    (0..20).for_each(|id| drop(site.run(&format!("EXPIRE rq:job:{id} 9999; RPUSH jobs {id}"))));
+    site.run("FLUSHALL");
+    (0..5).for_each(|round| site.fill(&format!("SET new:{round}:#"), 500));
+    tool(&site.node, "undo --merge own:* --dir", site.dir.path(), 0);
+    assert_eq!([site.count("rq:job:*"), site.count("own:*")], [20, 20]);
+}
+
+#[test]
+fn undo_warns_if_its_history_ends_early() {
+    let (site, archive) = (Site::new(&[]), TempDir::new());
+    site.run("SET session 1; FLUSHALL");
+    let mut archiver = steadfast(&["archive", "--once", "--dir"]);
+    let archived = archiver.arg(site.dir.path()).arg("--to").arg(archive.path()).output();
+    assert!(archived.expect("the tool starts").status.success());
+    site.run("DEL session");
+    assert!(!site.undo(0).contains("ends at entry"));
+    assert!(tool(&site.node, UNDO, archive.path(), 0).contains("ends at entry"));
+}
+
+#[test]
+fn undos_at_the_same_time_restore_a_queue_once() {
+    let site = Site::new(&[]);
+    site.fill("RPUSH jobs", 1000);
+    site.run("FLUSHALL");
+    let undos = [(); 2].map(|()| spawn(&site.node, UNDO, site.dir.path()));
+    let outputs = undos.map(|undo| undo.wait_with_output().expect("the tool ends"));
+    assert!(outputs.iter().any(|output| output.status.success()), "{outputs:?}");
+    assert_eq!((&*site.run("LLEN jobs"), site.is_marked()), ("1000", false), "{outputs:?}");
+}
+
+#[test]
+fn going_back_keeps_a_lock_that_is_held_now() {
+    let site = Site::new(&[]);
+    site.run("SET lock old; FLUSHALL; SET lock new NX EX 9999");
+    tool(&site.node, "restore --to before-flush --dir", site.dir.path(), 0);
+    assert_eq!(site.run("GET lock"), "new");
+    tool(&site.node, "restore --to before-flush --with-locks --dir", site.dir.path(), 0);
+    assert_eq!(site.run("GET lock"), "old");
+}
+
+#[test]
 fn undo_finds_a_flush_of_only_a_pending_job() {
     for flush in ["FLUSHALL", "FLUSHDB"] {
         let site = Site::new(&[]);

@@ -198,6 +198,30 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
     Ok(result)
 }
 
+/// Returns whether `is_found` accepts the payload of an entry after `index`, if a node is running on
+/// the directory.
+pub(crate) fn has_entry_after(
+    dir: &DirArgs,
+    index: u64,
+    is_found: impl Fn(&[u8]) -> bool,
+) -> Result<bool, HistoryError> {
+    if !is_running(&dir.path()) {
+        return Ok(false);
+    }
+    let disk = dir.open()?;
+    wait_for_commit(&disk)?;
+    let Some(reader) = HistoryReader::open(&disk)? else { return Ok(false) };
+    for record in reader.records_after(index) {
+        if let LogRecord::Entry(entry) = record?
+            && entry.index > index
+            && is_found(entry.state_machine_payload())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns how much of the tool's heap is in its temporary file.
 fn spilled_bytes() -> u64 {
     SystemProcess::default().spilled_bytes().0

@@ -143,8 +143,8 @@ pub(crate) struct UndoArgs {
     /// Restore only the keys that match this glob pattern.
     #[arg(long = "match")]
     pattern: Option<OsString>,
-    /// Also merge the hashes and sets that match this glob pattern. Can be repeated. Celery's
-    /// `unacked` is always merged.
+    /// Also merge the hashes and sets that match this glob pattern, and evict other keys for all
+    /// keys that match it. Can be repeated. Celery's `unacked` and RQ's `rq:job:*` are always included.
     #[arg(long, value_name = "PATTERN")]
     merge: Vec<OsString>,
     /// Also restore the keys that were created with SET NX and a TTL, or with BSETNX.

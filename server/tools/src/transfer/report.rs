@@ -94,6 +94,11 @@ pub(super) enum TransferError {
     )]
     OtherCluster,
     #[error(
+        "another undo of this flush has run meanwhile. This one has restored nothing. If keys are \
+         still missing, run it again"
+    )]
+    OtherUndo,
+    #[error(
         "entry {0} is from before the first write, so there are no keys. Nothing was changed. A \
          time ago needs a unit, as in `--to 10m`"
     )]
@@ -232,7 +237,7 @@ pub(super) fn conclude(
              again with {again}"
         ));
         if stats.left_out.contains_key(&LeftOut::NoFreeMemory) {
-            sentences.push("Keys that match `evict-protect-keys` get room by eviction".into());
+            sentences.push("An undo evicts other keys for those that match --merge".into());
         }
     }
     if !stats.is_complete() {

@@ -15,7 +15,7 @@ use steadfast_replication::ports::Clock;
 use steadfast_server::history::{Point, Position};
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
-use steadfast_server::import::later_writes::LaterWrites;
+use steadfast_server::import::later_writes::{LaterWrites, has_restored_collection};
 use steadfast_server::import::past::{
     KeyFilter, LaterKeys, PastKeys, PastSelection, PastSource, dry_run,
 };
@@ -31,8 +31,9 @@ use super::targets::{Load, Target};
 use crate::offline::past::{self, DirArgs};
 use crate::progress::{Progress, Unit, print_notice};
 
-/// The hash in which Celery keeps the jobs that a worker has received.
-const CELERY_UNACKED: &[u8] = b"unacked";
+/// The hashes that are always merged: Celery's for the jobs that a worker has received, and those of
+/// RQ's jobs, which a worker discards if it finds only their IDs.
+const JOB_HASHES: [&[u8]; 2] = [b"unacked", b"rq:job:*"];
 /// Flushes of two shards that are further apart do not come from one call of a client.
 const FLUSH_GAP_MS_MAX: u64 = 60_000;
 
@@ -44,6 +45,18 @@ struct Origin {
     unix_ms: u64,
     flushed_databases: Option<Vec<usize>>,
     source: Arc<PastSource>,
+    dir: DirArgs,
+    /// For an undo, the last entry in which it has looked for later writes.
+    last_read_index: Option<u64>,
+}
+
+impl Origin {
+    /// Returns whether another undo of the same flush has run since the history was read.
+    fn is_undone_since(&self) -> Result<bool, TransferError> {
+        let Some(index) = self.last_read_index else { return Ok(false) };
+        let is_found = |payload: &[u8]| has_restored_collection(payload, self.position.index + 1);
+        Ok(past::has_entry_after(&self.dir, index, is_found)?)
+    }
 }
 
 const fn is_flush(point: Point) -> bool {
@@ -58,14 +71,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     let is_empty = targets.iter().all(|target| target.status.keys() == 0);
     // After a flush, the wrong target may be empty too.
     let must_be_own = !args.other_cluster && (is_flush(point) || !is_empty);
-    let is_other = |dir: &DirArgs| dir.cluster_id().is_some_and(|id| !ids.contains(&id));
-    if must_be_own && args.dirs().iter().all(is_other) {
-        return Err(TransferError::OtherCluster);
-    }
-    let is_own = |dir: &DirArgs| dir.cluster_id().is_some_and(|id| ids.contains(&id));
-    if (args.with_settings || args.with_users) && args.dirs().iter().any(is_own) {
-        return Err(TransferError::SettingsWithKeys);
-    }
+    check_dirs(args, &ids, must_be_own)?;
     let (origins, inputs) = read_all(args, point, &ids)?;
     let parts = Part::assign(&inputs, &mut targets, args.empty_first)?;
     // The cluster of an archive in a bucket is known only now.
@@ -103,7 +109,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
         plan.check_databases(&target.status).map_err(files::unchanged)?;
         let undone_flush = (args.is_undo() && !is_foreign).then_some(origin.position.index + 1);
         if undone_flush.is_some() && plan.bytes() > 0 {
-            warn_if_moved(origin, target);
+            warn_of_unknown_writes(origin, target);
         }
         steps.push((part, plan, undone_flush));
     }
@@ -114,13 +120,35 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
     let options = CopyOptions { existing, when_full, ..CopyOptions::default() };
     let mut load = Load::begin(&targets, options).await?;
-    let result =
-        files::until_signal(write_keys(args, &mut load, &inputs, steps, &filter, &spared)).await;
+    let result = files::until_signal(async {
+        if !args.dry_run {
+            start(&mut load, &origins).await?;
+        }
+        write_keys(args, &mut load, &inputs, steps, &filter, &spared).await
+    });
+    let result = result.await;
     let mut stats = load.stats();
     if let [input] = &inputs[..] {
         stats.source_shard = input.files.shard().filter(|it| it.slots != SlotSet::all());
     }
     report(args, &stats, result, flags_to_repeat(args, point, &origins))
+}
+
+/// Makes the checks that need no replay. `clusters` are the IDs of the targets.
+fn check_dirs(
+    args: &RestoreArgs,
+    clusters: &[u128],
+    must_be_own: bool,
+) -> Result<(), TransferError> {
+    let is_own = |dir: &DirArgs| dir.cluster_id().map(|id| clusters.contains(&id));
+    let are_own: Vec<_> = args.dirs().iter().map(is_own).collect();
+    if must_be_own && are_own.iter().all(|it| *it == Some(false)) {
+        Err(TransferError::OtherCluster)
+    } else if (args.with_settings || args.with_users) && are_own.contains(&Some(true)) {
+        Err(TransferError::SettingsWithKeys)
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns the flags that select the same point again, even after another flush or at a later time.
@@ -184,7 +212,8 @@ fn read(dir: &DirArgs, point: Point, args: &RestoreArgs) -> Result<(Origin, Inpu
         ));
     }
     let merged = args.merge.iter().flatten().cloned().map(OsStringExt::into_vec);
-    let merged = merged.chain([CELERY_UNACKED.to_vec()]).collect();
+    let merged = merged.chain(JOB_HASHES.map(<[u8]>::to_vec)).collect();
+    let last_read_index = writes.as_ref().map(LaterWrites::last_index);
     let later = match writes {
         Some(writes) => LaterKeys::Undo { writes, merged },
         None if args.missing_only => LaterKeys::Keep,
@@ -200,6 +229,8 @@ fn read(dir: &DirArgs, point: Point, args: &RestoreArgs) -> Result<(Origin, Inpu
         unix_ms: past.machine.last_stamp().wall_ms(),
         flushed_databases: past.flushed_databases,
         source: Arc::new(PastSource::new(&past.machine, later)),
+        dir: dir.clone(),
+        last_read_index,
     };
     let files = export(past.machine, &dir.temporary_dir()).map_err(TransferError::Preparation)?;
     Ok((origin, Input::new(files)))
@@ -245,9 +276,20 @@ fn keep_highest_epochs(layouts: &[&Layout], inputs: &mut [Input]) {
 }
 
 /// An undo learns about later writes only from the history that has the flush.
-fn warn_if_moved(origin: &Origin, target: &Target) {
+fn warn_of_unknown_writes(origin: &Origin, target: &Target) {
+    let is_own = origin.cluster_id == target.status.cluster_id();
+    if let Some((last, index)) = origin.last_read_index.zip(target.index)
+        && is_own
+        && last < index
+    {
+        print_notice(format!(
+            "warning: the history in --dir ends at entry {last}, but the target is at entry {index}. \
+             Keys that clients deleted since come back, and so do the jobs that an undo restored \
+             since. Prefer the directory of a running node"
+        ));
+    }
     if let (Some(layout), Some(name)) = (&origin.layout, target.status.shard())
-        && origin.cluster_id != target.status.cluster_id()
+        && !is_own
     {
         print_notice(format!(
             "warning: slots have moved from shard {} to shard {name} since the flush. Keys that \
@@ -268,6 +310,20 @@ fn export(state: StateMachine, dir: &Path) -> io::Result<OpenFiles> {
     Ok(OpenFiles::rdb("the temporary file", file.into_inner()?.into_file()))
 }
 
+/// Starts the load, which excludes all others. An undo that has run since the history was read would
+/// have its queues merged again.
+async fn start(load: &mut Load<'_>, origins: &[Origin]) -> Result<(), TransferError> {
+    load.start().await?;
+    load.on(0, async |it| Ok(it.start().await?)).await?;
+    for origin in origins {
+        if origin.is_undone_since()? {
+            load.finish().await?;
+            return Err(TransferError::OtherUndo);
+        }
+    }
+    Ok(())
+}
+
 /// Each of `steps` has a part, its plan, and the index of the flush that it undoes.
 async fn write_keys(
     args: &RestoreArgs,
@@ -277,9 +333,6 @@ async fn write_keys(
     filter: &KeyFilter,
     spared: &PastKeys,
 ) -> Result<(), TransferError> {
-    if !args.dry_run {
-        load.start().await?;
-    }
     for at in (0..load.targets.len()).filter(|_| args.empty_first) {
         load.on(at, async |it| Ok(filter.delete_keys(it, spared, args.dry_run).await?)).await?;
     }
@@ -327,6 +380,7 @@ fn report(
     let done =
         format!("{verb} {}{}", counted(stats.keys, "key"), other_counts(stats, args.dry_run));
     match result {
+        Err(error @ TransferError::OtherUndo) => Err(error),
         Err(error) if !stats.has_started => Err(TransferError::NothingWritten(error.into())),
         Err(error) => Err(TransferError::PartlyRestored { done, point, source: error.into() }),
         Ok(()) => {

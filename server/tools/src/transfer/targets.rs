@@ -31,6 +31,8 @@ pub(super) struct Target {
     pub(super) status: TargetStatus,
     /// The slots that it served when it was found.
     pub(super) slots: SlotSet,
+    /// The last entry that it had applied then, if it has told.
+    pub(super) index: Option<u64>,
 }
 
 impl Target {
@@ -56,9 +58,10 @@ impl Target {
     }
 
     async fn inspect(node: NodeArgs) -> Result<Self, TransferError> {
-        let status = connect(&node).await?.status().await?.clone();
+        let mut copier = connect(&node).await?;
+        let status = copier.status().await?.clone();
         let slots = status.shard().map_or_else(SlotSet::all, |_| status.slots());
-        Ok(Self { node, status, slots })
+        Ok(Self { node, status, slots, index: copier.applied_index().await? })
     }
 
     /// Adds the name of the shard, if there is one, to an error.
