@@ -5,6 +5,7 @@
 
 pub mod auth;
 mod connection_tasks;
+mod dialer;
 pub mod frame;
 pub mod handshake;
 mod initial_list;
@@ -14,6 +15,7 @@ mod queue;
 pub mod shard;
 
 pub use connection_tasks::{ConnectionTasks, KeepOpen};
+pub use dialer::{Authenticated, Dialer};
 pub use handshake::{Hello, NodeIdentity, StreamPurpose, Welcome};
 pub use initial_list::InitialList;
 pub use link::{Admission, Links, PeerEvent};

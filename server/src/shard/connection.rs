@@ -1,10 +1,9 @@
-//! Opens connections to other shards, and reads and writes their frames.
+//! Reads and writes the frames of the connections between shards.
 
 use std::io;
 use std::time::Duration;
 
 use prost::Message;
-use steadfast_replication::ports::{Net, Stream};
 use steadfast_replication::transport::frame;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::Semaphore;
@@ -15,24 +14,10 @@ use super::wire::{Body, FRAME_BYTES_MAX, Frame};
 /// A connection is closed if a read or a write makes no progress for this long. The links run on
 /// the event loop, so this is much longer than most scripts.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// The time for one attempt to connect. Another node of the same shard may answer sooner.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A frame up to this size is covered by the memory of its connection.
 pub(super) const SMALL_FRAME_BYTES: usize = 4 << 10;
 /// The memory for the larger frames that are being received on all connections, in bytes.
 pub(super) const INPUT_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
-
-/// Connects to the first address of `host` that accepts the connection.
-pub(super) async fn connect(net: &dyn Net, host: &str, port: u16) -> io::Result<Box<dyn Stream>> {
-    let mut last_error = io::Error::other("the host name resolves to no address");
-    for address in net.resolve(host, port).await? {
-        match within(CONNECT_TIMEOUT, net.connect(host, address)).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
-}
 
 /// Fails with `TimedOut` unless `operation` ends within `limit`.
 pub(super) async fn within<T>(

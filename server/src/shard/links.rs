@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::future::ready;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,15 +13,14 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::shard::{Layout, Shard};
 use steadfast_replication::ports::{Listener, Net, Stream, bind_first};
 use steadfast_replication::transport::shard::ShardAuth;
-use steadfast_replication::transport::{ConnectionTasks, KeepOpen, LogLimit, frame};
+use steadfast_replication::transport::{ConnectionTasks, Dialer, KeepOpen, LogLimit, frame};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader, DuplexStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet, coop};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::connection::{
-    self, CONNECT_TIMEOUT, INPUT_BYTES_MAX, SILENCE_MAX, SMALL_FRAME_BYTES, unexpected_frame,
-    within,
+    self, INPUT_BYTES_MAX, SILENCE_MAX, SMALL_FRAME_BYTES, unexpected_frame, within,
 };
 use super::directory::{Direction, Directory, Link, ShardView};
 use super::outbox::Outbox;
@@ -35,13 +35,16 @@ const REDIAL_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_
 pub(crate) const LINK_BYTES: usize = 4 * SMALL_FRAME_BYTES;
 /// How many copies of the definitions may be in memory for other shards at once.
 const COPIES_MAX: usize = 2;
-/// A connection is reused for another search within this time, well before the other end closes it.
-const IDLE_MAX: Duration = Duration::from_secs(5);
+/// How long a request waits for a connection. Another node of the same shard may answer sooner.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A connection is reused for another request within this time. The other end counts it toward the
+/// time in which it may log that request.
+const IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// A shard's position in the layout, and the host and the port of one of its nodes.
 type Target = (usize, (String, u16));
 
-/// A connection whose search has ended, with the time at which it did.
+/// A connection whose request has ended, with the time at which it did.
 type IdleConnection = (Target, Instant, Box<dyn Stream>);
 
 /// Handles what the other shards send.
@@ -52,8 +55,8 @@ pub(crate) trait Receiver: Clone + 'static {
     fn deliver(&self, channel: &[u8], payload: &[u8]);
     /// Runs this shard's part of a search, and writes the reply to `output`.
     async fn search(&self, command: &Command, output: DuplexStream);
-    /// Answers any other request, or returns `None` if its outcome is unknown. `accepted` is the log time at
-    /// which its connection was accepted.
+    /// Answers any other request, or returns `None` if its outcome is unknown. `accepted` is a log time
+    /// from before the request was sent.
     async fn respond(&self, request: Request, accepted: UnixMillis) -> Option<Response>;
 }
 
@@ -62,14 +65,15 @@ pub(crate) trait Receiver: Clone + 'static {
 pub(crate) enum RequestError {
     /// No node has received the request.
     NotSent,
-    /// A node that has accepted the connection before this time may have received the request.
+    /// A node may have received the request. It was waiting for it before this time.
     Unanswered(Instant),
 }
 
 /// The links of this node, shared by their tasks and the event loop.
 pub(crate) struct Links {
-    net: Box<dyn Net>,
+    net: Rc<dyn Net>,
     auth: ShardAuth,
+    dialers: RefCell<BTreeMap<Target, Rc<Dialer>>>,
     directory: RefCell<Directory>,
     /// Notified when the directory or this node's status has changed.
     changed: Notify,
@@ -104,8 +108,9 @@ impl Drop for OpenLink<'_> {
 impl Links {
     pub(crate) fn new(net: Box<dyn Net>, auth: ShardAuth) -> Self {
         Self {
-            net,
+            net: net.into(),
             auth,
+            dialers: RefCell::default(),
             directory: RefCell::default(),
             changed: Notify::new(),
             status: RefCell::default(),
@@ -212,14 +217,17 @@ impl Links {
         request: Request,
     ) -> Result<Response, RequestError> {
         let addresses = self.directory.borrow().addresses_of(shard);
-        for (host, port) in addresses {
-            let Ok(mut stream) = self.connect(shard, &host, port).await else { continue };
+        for target in addresses.into_iter().map(|address| (shard, address)) {
+            let Some(mut stream) = self.take_connection(&target).await else { continue };
             let unanswered = RequestError::Unanswered(Instant::now());
             connection::write(&mut stream, Some(request.into())).await.or(Err(unanswered))?;
-            return match connection::read(&mut stream, &self.input).await {
-                Ok(Some(Body::Response(response))) => Ok(response),
-                _ => Err(unanswered),
+            let Ok(Some(Body::Response(response))) =
+                connection::read(&mut stream, &self.input).await
+            else {
+                return Err(unanswered);
             };
+            self.idle.borrow_mut().push((target, Instant::now(), stream));
+            return Ok(response);
         }
         Err(RequestError::NotSent)
     }
@@ -234,11 +242,7 @@ impl Links {
     ) -> Option<()> {
         let addresses = self.directory.borrow().addresses_of(shard);
         let target = (shard, addresses.get(attempt.checked_rem(addresses.len())?)?.clone());
-        let idle = self.idle.borrow_mut().extract_if(.., |it| it.0 == target).next();
-        let mut stream = match idle {
-            Some((.., stream)) => stream,
-            None => self.connect(shard, &target.1.0, target.1.1).await.ok()?,
-        };
+        let mut stream = self.take_connection(&target).await?;
         connection::write(&mut stream, Some(Request::Search(command.clone()).into())).await.ok()?;
         loop {
             // Another node of the shard may answer sooner than one that misses a heartbeat.
@@ -252,6 +256,24 @@ impl Links {
         }
         self.idle.borrow_mut().push((target, Instant::now(), stream));
         Some(())
+    }
+
+    /// Returns an idle connection to a node, or a new one.
+    async fn take_connection(&self, target: &Target) -> Option<Box<dyn Stream>> {
+        loop {
+            let idle = self.idle.borrow_mut().extract_if(.., |it| it.0 == *target).next();
+            let Some((_, since, mut stream)) = idle else { break };
+            // A request on a connection that has been closed would have an unknown outcome.
+            let is_open = tokio::select! {
+                biased; // only what has already arrived counts
+                _ = stream.read_u8() => false,
+                () = ready(()) => true,
+            };
+            if is_open && since.elapsed() < IDLE_MAX {
+                return Some(stream);
+            }
+        }
+        within(CONNECT_TIMEOUT, self.connect(target)).await.ok()
     }
 
     /// Listens on `port` at the first address of `host` that can be bound. A name that does not
@@ -290,7 +312,7 @@ impl Links {
 
     /// Keeps a link open to each known node of the other shards, for as long as the node runs.
     pub(crate) async fn dial_all(self: Rc<Self>, receiver: impl Receiver) {
-        let (mut tasks, mut dialers) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
+        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
         loop {
             let wanted: BTreeSet<Target> = {
                 let directory = self.directory.borrow();
@@ -298,11 +320,12 @@ impl Links {
                     |shard| directory.addresses_of(shard).into_iter().map(move |it| (shard, it));
                 directory.others().flat_map(of).collect()
             };
-            dialers.iter().filter(|(it, _)| !wanted.contains(it)).for_each(|(_, it)| it.abort());
-            dialers.retain(|target, _| wanted.contains(target));
+            running.iter().filter(|(it, _)| !wanted.contains(it)).for_each(|(_, it)| it.abort());
+            running.retain(|target, _| wanted.contains(target));
+            self.dialers.borrow_mut().retain(|target, _| wanted.contains(target));
             for target in wanted {
                 let dial = Rc::clone(&self).dial(target.clone(), receiver.clone());
-                dialers.entry(target).or_insert_with(|| tasks.spawn_local(dial));
+                running.entry(target).or_insert_with(|| tasks.spawn_local(dial));
             }
             tokio::select! {
                 biased; // a panic must stop the node
@@ -313,9 +336,9 @@ impl Links {
     }
 
     async fn dial(self: Rc<Self>, target: Target, receiver: impl Receiver) {
-        let ((shard, (host, port)), mut pause) = (target, REDIAL_PAUSES[0]);
+        let (&(shard, (ref host, port)), mut pause) = (&target, REDIAL_PAUSES[0]);
         loop {
-            let error = match self.connect(shard, &host, port).await {
+            let error = match self.connect(&target).await {
                 Ok(stream) => {
                     pause = REDIAL_PAUSES[0];
                     let link = self.open_link(shard, Direction::Dialled);
@@ -328,7 +351,7 @@ impl Links {
                 "no link to shard {} at {}: {error}. Messages that are published meanwhile do not \
                  reach that node. If all addresses of that shard have changed, run `steadfast shard create` again",
                 self.directory.borrow().name_of(shard),
-                address(&host, port)
+                address(host, port)
             );
             if self.log_limit.borrow_mut().admit(&line) {
                 tracing::warn!("{line}");
@@ -338,14 +361,16 @@ impl Links {
         }
     }
 
-    async fn connect(&self, shard: usize, host: &str, port: u16) -> io::Result<Box<dyn Stream>> {
+    async fn connect(&self, target: &Target) -> io::Result<Box<dyn Stream>> {
+        let &(shard, (ref host, port)) = target;
         let (from, to) = {
             let directory = self.directory.borrow();
             (directory.local_id().expect("a layout lists its shard"), directory.id_of(shard))
         };
-        let mut stream = connection::connect(&*self.net, host, port).await?;
-        within(CONNECT_TIMEOUT, self.auth.dial(&mut stream, from, to)).await?;
-        Ok(stream)
+        let new = || Rc::new(Dialer::new(Rc::clone(&self.net), host.clone(), port));
+        let dialer = Rc::clone(self.dialers.borrow_mut().entry(target.clone()).or_insert_with(new));
+        let opened = dialer.open(async |stream| self.auth.dial(stream, from, to).await);
+        Ok(Box::pin(opened).await?.stream)
     }
 
     async fn accept(
@@ -354,7 +379,7 @@ impl Links {
         keep_open: KeepOpen,
         receiver: impl Receiver,
     ) -> io::Result<()> {
-        let (accepted, local) = (receiver.log_time(), self.directory.borrow().local_id());
+        let (mut accepted, local) = (receiver.log_time(), self.directory.borrow().local_id());
         let peer = self.auth.accept(&mut stream, local).await?;
         if self.directory.borrow().is_removed() {
             return self.send_last_layout(stream, receiver).await;
@@ -367,34 +392,38 @@ impl Links {
         let link =
             self.open_link(shard.ok_or(io::ErrorKind::PermissionDenied)?, Direction::Accepted);
         keep_open.set(true);
-        match connection::read(&mut stream, &self.input).await? {
-            Some(Body::Status(status)) => {
-                Err(self.serve(stream, link, Some(status), &receiver).await)
-            }
-            Some(Body::Request(RequestFrame { kind: Some(Request::Search(mut command)) })) => {
-                loop {
-                    answer_search(&mut stream, &command, &receiver).await?;
-                    let next = connection::read(&mut stream, &self.input).await?;
-                    let Some(Body::Request(RequestFrame { kind: Some(Request::Search(next)) })) =
-                        next
-                    else {
-                        return Err(unexpected_frame());
-                    };
-                    command = next;
+        loop {
+            let request = match connection::read(&mut stream, &self.input).await? {
+                Some(Body::Status(status)) => {
+                    return Err(self.serve(stream, link, Some(status), &receiver).await);
                 }
-            }
-            Some(Body::Request(RequestFrame { kind: Some(request) })) => {
-                let _permit = match request {
-                    Request::Definitions(()) => self.copies.acquire().await.ok(),
-                    _ => None,
-                };
-                let Some(response) = receiver.respond(request, accepted).await else {
-                    return Ok(());
-                };
-                connection::write(&mut stream, Some(Body::Response(response))).await
-            }
-            _ => Err(unexpected_frame()),
+                Some(Body::Request(RequestFrame { kind: Some(request) })) => request,
+                _ => return Err(unexpected_frame()),
+            };
+            accepted = self.answer(&mut stream, request, accepted, &receiver).await?;
         }
+    }
+
+    /// Answers a request that was sent after log time `accepted`. Returns such a time for the next
+    /// request of the connection.
+    async fn answer(
+        &self,
+        stream: &mut Box<dyn Stream>,
+        request: Request,
+        accepted: UnixMillis,
+        receiver: &impl Receiver,
+    ) -> io::Result<UnixMillis> {
+        let _permit = match &request {
+            Request::Search(command) => {
+                let begun = receiver.log_time();
+                return answer_search(stream, command, receiver).await.map(|()| begun);
+            }
+            Request::Definitions(()) => self.copies.acquire().await.ok(),
+            _ => None,
+        };
+        let response = receiver.respond(request, accepted).await;
+        let (response, answered) = (response.ok_or(io::ErrorKind::TimedOut)?, receiver.log_time());
+        connection::write(stream, Some(Body::Response(response))).await.map(|()| answered)
     }
 
     /// Answers only a request for the layout. A recovered shard may have forgotten that this shard was

@@ -3,7 +3,7 @@
 //! A node dials every node of the other shards on its `cluster-port`. Both ends of a link send
 //! their [`Status`], from which each node learns the leaders and the addresses of all shards
 //! (`directory.rs`). The dialer also sends the messages that its clients publish (`outbox.rs`). A
-//! [`Request`] gets a connection of its own, so that a large or slow one delays nothing else.
+//! [`Request`] has a connection to itself, so that a large or slow one delays nothing else.
 //!
 //! Nothing here is replicated, and no link can give a shard a slot. The event loop decides what to
 //! send, and implements [`Receiver`] for what arrives (`event_loop/shard.rs`).

@@ -29,7 +29,7 @@ pub(super) enum Body {
     Status(Status),
     #[prost(message, tag = "2")]
     Published(Published),
-    /// The first frame of a connection that is not a link. Only searches can share one, in turn.
+    /// The first frame of a connection that is not a link. More can follow, each after the last response.
     #[prost(message, tag = "3")]
     Request(RequestFrame),
     #[prost(message, tag = "4")]

@@ -47,8 +47,8 @@ impl ShardsReply {
             missing.map(|(name, id)| format!("node {id} of shard {name}")).collect();
         (!missing.is_empty()).then(|| {
             format!(
-                "no link to {}. Check that all shards have the same shard secret, and can reach \
-                 each other's cluster-port. The node's log gives the reason",
+                "no link to {}. The node's log gives the reason. All shards need the same shard \
+                 secret, and access to each other's cluster-port",
                 missing.join(", ")
             )
         })

@@ -641,6 +641,11 @@ pub const ALL: &[Scenario] = &[
         plan: shard::loss,
     },
     Scenario {
+        name: SHARD_LOOKUPS,
+        description: "the name lookups of all shards fail while clients search and change users",
+        plan: shard::failing_lookups,
+    },
+    Scenario {
         name: "sixteen-shards",
         description: "16 shards, a few of which are lost or cut off from another",
         plan: shard::sixteen,
@@ -681,6 +686,8 @@ pub fn find(name: &str) -> Option<&'static Scenario> {
 pub const NO_OPS: &str = "no-ops";
 /// The name of the scenario in which nodes serve clients during scripts.
 pub const BUSY: &str = "busy";
+/// The scenario whose only faults are failing name lookups, which no client may notice.
+pub const SHARD_LOOKUPS: &str = "shard-lookups";
 /// The scenario in which clients must log in, and the flags of the nodes vary.
 pub const FORGOTTEN_FLAGS: &str = "forgotten-flags";
 

@@ -233,6 +233,20 @@ pub(super) fn loss(seed: u64) -> Plan {
     plan
 }
 
+/// Returns a plan in which all name lookups fail once the shards are linked. No request may fail.
+pub(super) fn failing_lookups(seed: u64) -> Plan {
+    let mut plan = without_faults(seed, &mut SimRng::new(seed, "shard lookups"), &[1, 3]);
+    plan.header.mix.kinds = vec![WorkloadKind::Definitions];
+    add_searches(&mut plan.header);
+    let layout = plan.layout();
+    for shard in layout.shards() {
+        for node in layout.nodes(shard).map(Target::Node) {
+            plan.add_shard_fault(shard, LINKED_MS, 8000, Fault::FailingLookups { node });
+        }
+    }
+    plan
+}
+
 /// Returns a plan with 16 shards, of which only the configuration shard has more than one node.
 pub(super) fn sixteen(seed: u64) -> Plan {
     let (mut rng, mut sizes) = (SimRng::new(seed, "sixteen shards"), [1; 16]);

@@ -15,6 +15,7 @@ use crate::check::{
 use crate::history::{History, Operation};
 use crate::model::Model;
 use crate::plan::{InjectedBug, Plan, WorkloadKind};
+use crate::scenario::SHARD_LOOKUPS;
 use crate::trace::Event;
 use crate::workload::SharedClientState;
 
@@ -109,7 +110,7 @@ impl FinishedRun<'_> {
                 (shared.removals_after_heal, &it.group.observations.borrow().installs);
             let mut found = failover::check(plan, &it.leaders, &it.log);
             found.extend(stability::check(plan, &it.leaders, removals, &operations, installs));
-            if plan.is_sharded() && plan.faults.is_empty() {
+            if plan.is_sharded() && plan.faults.is_empty() || header.scenario == SHARD_LOOKUPS {
                 found.extend(availability::check_undisturbed(&operations, subscriptions));
             }
             found

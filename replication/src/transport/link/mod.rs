@@ -1,7 +1,6 @@
 //! Peer links. There is one task for each dialled peer and one for each accepted stream.
 
 mod admission;
-mod dialer;
 mod snapshot;
 
 use std::cell::{Cell, RefCell};
@@ -23,9 +22,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 pub use admission::Admission;
 
-use dialer::{ATTEMPT_INTERVAL, Authenticated, Dialer};
 use snapshot::{OutgoingSnapshots, RetryState, SnapshotReceiver};
 
+use super::dialer::{ATTEMPT_INTERVAL, Authenticated, Dialer};
 use super::frame::{
     self, FRAME_BYTES_MAX, FrameDecoder, HANDSHAKE_BYTES_MAX, invalid, with_timeout,
 };
@@ -128,7 +127,7 @@ pub enum PeerEvent {
 
 /// State shared by all link tasks of a node.
 struct LinkContext {
-    net: Box<dyn Net>,
+    net: Rc<dyn Net>,
     identity: RefCell<NodeIdentity>,
     admission: Admission,
     /// Notified when a peer connects to this node, so that the link to that peer skips its
@@ -149,10 +148,16 @@ struct LinkContext {
     clock: Arc<dyn Clock>,
 }
 
+/// A peer, and the dialer for its address.
+struct PeerDialer {
+    peer: Member,
+    dialer: Dialer,
+}
+
 /// The outgoing link to one peer. Dropping it stops its task.
 struct PeerLink {
     queue: PeerQueue,
-    dialer: Rc<Dialer>,
+    dialer: Rc<PeerDialer>,
     dial_task: JoinHandle<()>,
 }
 
@@ -183,7 +188,7 @@ impl Links {
         events: mpsc::Sender<PeerEvent>,
     ) -> Self {
         let shared = Rc::new(LinkContext {
-            net,
+            net: net.into(),
             identity: RefCell::new(identity),
             admission,
             redial: RefCell::default(),
@@ -201,14 +206,20 @@ impl Links {
         Self { shared, peers: BTreeMap::new(), accept_task, transfers: RefCell::default() }
     }
 
+    /// Whether the first lookup of a dialled peer's name is still running.
+    pub(crate) fn is_resolving(&self, peer: u64) -> bool {
+        self.peers.get(&peer).is_some_and(|link| link.dialer.dialer.is_resolving())
+    }
+
     /// Dials the given peers and drops the links to all others.
     pub fn dial(&mut self, peers: Vec<Member>) {
-        self.peers.retain(|_, peer| peers.contains(peer.dialer.peer()));
+        self.peers.retain(|_, peer| peers.contains(&peer.dialer.peer));
         for peer in peers {
             let shared = &self.shared;
             self.peers.entry(peer.id).or_insert_with(|| {
                 let (queue, outgoing) = PeerQueue::new(Arc::clone(&shared.clock));
-                let dialer = Rc::new(Dialer::new(Rc::clone(shared), peer));
+                let dialer = Dialer::new(Rc::clone(&shared.net), peer.host.clone(), peer.port);
+                let dialer = Rc::new(PeerDialer { peer, dialer });
                 let dial_task = spawn_local(dial(Rc::clone(shared), Rc::clone(&dialer), outgoing));
                 PeerLink { queue, dialer, dial_task }
             });
@@ -394,8 +405,8 @@ async fn read_handshake<S: AsyncRead + Unpin>(
 }
 
 /// Maintains the link to one peer until the driver stops.
-async fn dial(shared: Rc<LinkContext>, dialer: Rc<Dialer>, mut outgoing: PeerQueueReceiver) {
-    let peer = dialer.peer();
+async fn dial(shared: Rc<LinkContext>, dialer: Rc<PeerDialer>, mut outgoing: PeerQueueReceiver) {
+    let peer = &dialer.peer;
     let mut backoff = RECONNECT_MIN;
     loop {
         let mut connecting = pin!(connect(&shared, &dialer, StreamPurpose::Messages));
@@ -452,11 +463,12 @@ struct EstablishedStream<S> {
 /// Connects to a peer, authenticates it and performs the handshake.
 async fn connect(
     shared: &LinkContext,
-    dialer: &Dialer,
+    PeerDialer { peer, dialer }: &PeerDialer,
     purpose: StreamPurpose,
 ) -> io::Result<EstablishedStream<Box<dyn Stream>>> {
-    let Authenticated { mut stream, took } = dialer.open().await?;
-    let (peer, wait_max) = (dialer.peer(), response_timeout(took));
+    let opened = dialer.open(async |stream| shared.authenticate_listener(stream, peer).await);
+    let Authenticated { mut stream, took } = opened.await?;
+    let wait_max = response_timeout(took);
     let hello = shared.identity.borrow().hello(peer.id, purpose);
     let hello = Hello { initial_list: shared.initial_list(), ..hello };
     frame::write(&mut stream, &hello.encode_to_vec(), wait_max).await?;

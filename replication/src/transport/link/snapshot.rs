@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::{Dialer, LinkContext, Links, PeerEvent, RECONNECT_MIN, connect};
+use super::{LinkContext, Links, PeerDialer, PeerEvent, RECONNECT_MIN, connect};
 use crate::membership::{MemberList, Membership};
 use crate::node::io::Input;
 use crate::ports::Stream;
@@ -406,7 +406,7 @@ impl Keepalive {
 
 async fn transfer(
     shared: &LinkContext,
-    dialer: &Dialer,
+    dialer: &PeerDialer,
     message: RaftMessage,
     SnapshotStream { meta, start_offset, mut chunks, rejected }: SnapshotStream,
 ) -> io::Result<()> {

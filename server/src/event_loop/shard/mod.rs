@@ -41,8 +41,8 @@ use crate::lifecycle::FatalError;
 use crate::replica::AppliedTransaction;
 use crate::shard::{Command, Links, Receiver, Request, RequestError, Response, encode_nodes};
 
-/// The configuration shard logs a change only within this time after it has accepted the
-/// connection. A change whose outcome is unknown can then not overtake the client's next one.
+/// The configuration shard logs a change only within this time after it began to wait for
+/// it. A change whose outcome is unknown can then not overtake the client's next one.
 const CHANGE_WINDOW: Duration = Duration::from_secs(5);
 /// Added to [`CHANGE_WINDOW`] by the sender, for the error of the receiver's estimate of log time.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);

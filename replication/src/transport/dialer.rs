@@ -1,4 +1,5 @@
-//! Opens authenticated streams to one peer, however slow the name server or the network is.
+//! Opens authenticated streams to one node, however slow the name server or the network is. The
+//! node is a member of this cluster or of another shard.
 //!
 //! Name lookups run in the background and are never cancelled. While they are slow or fail, the
 //! addresses from the last successful lookup are used.
@@ -17,25 +18,24 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{LinkContext, Links};
-use crate::membership::Member;
-use crate::ports::Stream;
-use crate::transport::auth;
-use crate::transport::frame::with_timeout;
+use super::frame::with_timeout;
+use super::{LogLimit, auth};
+use crate::ports::{Net, Stream};
 
 /// The timeout of a short attempt, and the interval between two of them.
 pub(super) const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an attempt waits for a new lookup if earlier addresses are known.
 const LOOKUP_WAIT: Duration = Duration::from_millis(50);
 
-/// A stream whose remote end has proven that it knows the cluster secret.
-pub(super) struct Authenticated {
-    pub(super) stream: Box<dyn Stream>,
+/// A stream whose remote end has proven that it knows the secret.
+pub struct Authenticated {
+    /// The open stream.
+    pub stream: Box<dyn Stream>,
     /// The time that connecting and authenticating took.
-    pub(super) took: Duration,
+    pub took: Duration,
 }
 
-/// The result of a peer's name lookups.
+/// The result of a node's name lookups.
 #[derive(Default)]
 struct Addresses {
     /// The addresses from the last successful lookup. The one that last worked comes first.
@@ -43,6 +43,7 @@ struct Addresses {
     lookup_ended: Notify,
     /// Whether any lookup has succeeded or failed.
     has_result: Cell<bool>,
+    warnings: RefCell<LogLimit>,
 }
 
 impl Addresses {
@@ -66,46 +67,50 @@ impl Addresses {
     }
 }
 
-/// Connects to one peer, and remembers its addresses.
-pub(super) struct Dialer {
-    shared: Rc<LinkContext>,
-    peer: Member,
+/// Connects to one node, and remembers its addresses.
+pub struct Dialer {
+    net: Rc<dyn Net>,
+    host: String,
+    port: u16,
     addresses: Rc<Addresses>,
     /// Holds at most one task, because a real lookup occupies a thread until it ends.
     lookup: RefCell<JoinSet<()>>,
 }
 
-impl Links {
-    /// Whether the first lookup of a dialled peer's name is still running.
-    pub(crate) fn is_resolving(&self, peer: u64) -> bool {
-        self.peers.get(&peer).is_some_and(|link| !link.dialer.addresses.has_result.get())
-    }
-}
-
 impl Dialer {
-    pub(super) fn new(shared: Rc<LinkContext>, peer: Member) -> Self {
-        Self { shared, peer, addresses: Rc::default(), lookup: RefCell::default() }
+    /// Creates a dialer for `port` on `host`, which is a name or an IP address.
+    pub fn new(net: Rc<dyn Net>, host: String, port: u16) -> Self {
+        Self { net, host, port, addresses: Rc::default(), lookup: RefCell::default() }
     }
 
-    pub(super) const fn peer(&self) -> &Member {
-        &self.peer
+    /// Returns whether the first lookup of the name has yet to end.
+    pub(super) fn is_resolving(&self) -> bool {
+        !self.addresses.has_result.get()
     }
 
-    /// Returns the stream of the first attempt that succeeds. Fails when the long attempt fails.
-    pub(super) async fn open(&self) -> io::Result<Authenticated> {
+    /// Returns the stream of the first attempt that connects and passes `authenticate`. Must be
+    /// called inside a `LocalSet`.
+    ///
+    /// # Errors
+    /// The long attempt has failed.
+    pub async fn open(
+        &self,
+        authenticate: impl AsyncFn(&mut Box<dyn Stream>) -> io::Result<()>,
+    ) -> io::Result<Authenticated> {
+        let attempt = |number| self.attempt(number, &authenticate);
         let short_attempts = async {
             let (mut number, mut started) = (0, Instant::now());
             loop {
                 sleep_until(started + ATTEMPT_INTERVAL).await;
                 (number, started) = (number + 1, Instant::now());
-                if let Ok(opened) = with_timeout(ATTEMPT_INTERVAL, self.attempt(number)).await {
+                if let Ok(opened) = with_timeout(ATTEMPT_INTERVAL, attempt(number)).await {
                     return opened;
                 }
             }
         };
         tokio::select! {
             biased; // either stream will do
-            opened = with_timeout(auth::TIMEOUT, self.attempt(0)) => {
+            opened = with_timeout(auth::TIMEOUT, attempt(0)) => {
                 opened.inspect_err(|_| self.addresses.rotate())
             }
             opened = short_attempts => Ok(opened),
@@ -114,14 +119,18 @@ impl Dialer {
 
     /// Authenticates the first address that accepts a connection. Each `number` starts with another
     /// address, so that a silent address does not hide the rest.
-    async fn attempt(&self, number: usize) -> io::Result<Authenticated> {
+    async fn attempt(
+        &self,
+        number: usize,
+        authenticate: &impl AsyncFn(&mut Box<dyn Stream>) -> io::Result<()>,
+    ) -> io::Result<Authenticated> {
         let addresses = self.look_up().await;
         let mut last_error = io::Error::other("the host name has no known address");
         for address in addresses.iter().cycle().skip(number).take(addresses.len()) {
             let started = Instant::now();
-            match self.shared.net.connect(&self.peer.host, *address).await {
+            match self.net.connect(&self.host, *address).await {
                 Ok(mut stream) => {
-                    self.shared.authenticate_listener(&mut stream, &self.peer).await?;
+                    authenticate(&mut stream).await?;
                     self.addresses.prefer(*address);
                     return Ok(Authenticated { stream, took: started.elapsed() });
                 }
@@ -151,15 +160,20 @@ impl Dialer {
         if lookup.try_join_next().is_none() && !lookup.is_empty() {
             return false;
         }
-        let (shared, addresses) = (Rc::clone(&self.shared), Rc::clone(&self.addresses));
-        let Member { id, host, port } = self.peer.clone();
+        let (net, addresses) = (Rc::clone(&self.net), Rc::clone(&self.addresses));
+        let (host, port) = (self.host.clone(), self.port);
         lookup.spawn_local(async move {
-            match shared.net.resolve(&host, port).await {
+            match net.resolve(&host, port).await {
                 Ok(found) => addresses.replace(found),
-                Err(error) => shared.warn_once(&format!(
-                    "cannot resolve {host}, the host of node {id}: {error}. Retrying, and using \
-                     its last known address, if any"
-                )),
+                Err(error) => {
+                    let line = format!(
+                        "cannot resolve {host}, the host of another node: {error}. Retrying, and \
+                         using its last known address, if any"
+                    );
+                    if addresses.warnings.borrow_mut().admit(&line) {
+                        tracing::warn!("{line}");
+                    }
+                }
             }
             addresses.has_result.set(true);
             addresses.lookup_ended.notify_waiters();
