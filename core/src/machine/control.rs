@@ -44,7 +44,7 @@ pub enum Control {
     /// Returns the reply of the enclosing `ONCE` request if it has run, and cancels it otherwise.
     #[prost(message, tag = "8")]
     Settle(Settle),
-    /// Makes an empty group a shard with this name and without slots.
+    /// Makes a new group a shard with this name and without slots.
     #[prost(string, tag = "9")]
     NameShard(String),
     /// Records the addresses of another shard's nodes.

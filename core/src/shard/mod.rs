@@ -18,8 +18,8 @@ pub(crate) use layout::{Confirmation, LayoutRecord};
 pub use map::{SHARDS_MAX, Shard, is_valid_name};
 pub use moves::{Batch, BatchPhase, MovePlan};
 pub use slot_set::SlotSet;
-pub use slots::{CROSS_SLOT, NO_SLOTS, Rejection, slot_of_command};
-pub(crate) use slots::{is_pattern_in_slot, merge_slots, only_key};
+pub use slots::{CROSS_SLOT, NO_SLOTS, Rejection, merge_slots, slot_of_command};
+pub(crate) use slots::{is_pattern_in_slot, only_key};
 
 /// A slot whose keys have more bytes does not move, because each step would take seconds.
 pub const SLOT_BYTES_MAX: u64 = 64 << 20;

@@ -127,7 +127,7 @@ pub struct Batch {
     pub(crate) keys: u64,
     /// The memory that the keys had on the source, in bytes.
     #[prost(uint64, tag = "13")]
-    pub(crate) memory_bytes: u64,
+    pub memory_bytes: u64,
     /// The counted work of freezing the slots, in milliseconds.
     #[prost(uint64, tag = "14")]
     pub(crate) work_ms: u64,

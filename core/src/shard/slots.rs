@@ -91,7 +91,7 @@ fn slot_of_keys(keys: Keys, flags: Flags, argv: &[&[u8]]) -> Result<Option<u16>>
 ///
 /// # Errors
 /// The slots differ.
-pub(crate) fn merge_slots(one: Option<u16>, other: Option<u16>) -> Result<Option<u16>> {
+pub fn merge_slots(one: Option<u16>, other: Option<u16>) -> Result<Option<u16>> {
     if one.is_some() && other.is_some() && one != other {
         Err(CROSS_SLOT)
     } else {

@@ -165,7 +165,7 @@ impl Gateways {
 
     /// Returns the smallest data capacity in bytes that any node has announced, except for the
     /// nodes that are too small.
-    pub(crate) const fn min_capacity(&self) -> Option<u64> {
+    pub const fn min_capacity(&self) -> Option<u64> {
         self.min_capacity
     }
 

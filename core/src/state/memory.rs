@@ -8,12 +8,15 @@
 
 use super::{Replicated, State};
 pub use crate::keyspace::GARBAGE_DIVISOR;
+use crate::shard::SLOT_BYTES_MAX;
 
 /// The headroom is `capacity / HEADROOM_DIVISOR`. This gives 24 MiB on a single node with 256 MiB
 /// of memory.
 const HEADROOM_DIVISOR: u64 = 7;
 /// Twice the amount by which data may exceed the limit while keys are being evicted.
 const HEADROOM_BYTES_MIN: u64 = 16 << 20;
+/// A step of a move needs memory for about this many copies of its keys.
+const SLOT_COPIES: u64 = 4;
 /// Bytes of keyspace notifications that one request may produce, if memory allows.
 const NOTIFICATION_BYTES_MAX: u64 = 64 << 20;
 
@@ -32,6 +35,13 @@ pub(crate) struct MemoryLimits {
 pub const fn headroom(capacity: u64) -> u64 {
     let share = capacity / HEADROOM_DIVISOR;
     if share > HEADROOM_BYTES_MIN { share } else { HEADROOM_BYTES_MIN }
+}
+
+/// Returns the size in bytes of the largest slot that can leave or enter a shard. The shard stores
+/// `stored` bytes, and its smallest node has this `capacity`.
+pub fn slot_bytes_max(stored: u64, capacity: Option<u64>) -> u64 {
+    let free = capacity.map_or(u64::MAX, |it| it.saturating_sub(stored) + headroom(it));
+    (free / SLOT_COPIES).min(SLOT_BYTES_MAX)
 }
 
 /// Returns the bytes that a large `DEL` or `UNLINK` may use on top of the headroom.
@@ -98,6 +108,11 @@ impl Replicated {
     /// Returns the most that the state and one request may use together, if there is a limit.
     pub fn total_bytes_max(&self) -> Option<u64> {
         self.gateways.min_capacity().map(|capacity| capacity + headroom(capacity))
+    }
+
+    /// Returns [`slot_bytes_max`] for this state.
+    pub fn slot_bytes_max(&self) -> u64 {
+        slot_bytes_max(self.stored_bytes(), self.gateways.min_capacity())
     }
 
     /// Returns [`headroom`] for the cluster's capacity, or 0 if there is no limit.

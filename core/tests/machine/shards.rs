@@ -32,11 +32,14 @@ fn group_with_data_can_become_only_the_first_shard() {
     for line in ["SET k 1", "QUEUE SET q", "FEED SET feed CHANNELS *", "BLPOP a b 0"] {
         let mut cluster = TwoGateways::new();
         cluster.send(remote(1), line);
-        assert!(cluster.name_shard("a").starts_with("-ERR only an empty group"), "{line}");
+        assert!(cluster.name_shard("a").starts_with("-ERR only a new group"), "{line}");
         let several = "CLUSTER ASSIGN a c1 0 9 - b 2 10 16383 -";
         assert!(cluster.query(several).contains("not part of a shard"), "{line}");
         assert_eq!(cluster.query("CLUSTER ASSIGN a c1 0 16383 -"), "Ok", "{line}");
     }
+    let mut cluster = TwoGateways::new();
+    assert_eq!(["RPUSH jobs 1", "LPOP jobs"].map(|line| cluster.query(line)), [":1", "1"]);
+    assert!(cluster.name_shard("a").starts_with("-ERR only a new group"));
     let mut cluster = TwoGateways::new();
     cluster.query("QUEUE SET jobs DEADLETTER failed");
     assert!(cluster.query("CLUSTER ASSIGN a c1 0 16383 -").contains("dead-letter list"));

@@ -89,6 +89,12 @@ impl EventLoop {
     ) -> Result<(), ReplyError> {
         if self.machine().shard().is_some() {
             routing::admit(self.view(), &self.redirects, call, request)?;
+        } else if self.front.links.is_some() {
+            routing::record_cross_slot(
+                &mut self.front,
+                request,
+                [request.command.slot(request.argv)],
+            );
         }
         let ResolvedCommand::Core(spec) = request.command else { return Ok(()) };
         if request.fenced.is_none() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use steadfast_core::acl::{AclContext, AclRequest, DEFAULT};
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::{Code, ReplyError};
+use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::entry;
 use steadfast_core::machine::ReadOutcome;
@@ -81,6 +82,12 @@ impl EventLoop {
             if let Some(handler) = queued.local_handler() {
                 self.replicated_part(&mut None, handler, &argv)?;
             }
+        }
+        if self.front.links.is_some() && self.machine().shard().is_none() {
+            let queued =
+                calls.iter().map(|(spec, argv)| ResolvedCommand::queued(spec, &argv).slot(&argv));
+            let watched = watched.iter().map(|it| Ok(Some(slot_of(&it.key))));
+            routing::record_cross_slot(&mut self.front, request, queued.chain(watched));
         }
         match request.once.filter(|_| watched.is_empty()) {
             Some(once) => routing::admit_exec(self.view(), &self.redirects, call, once, calls),

@@ -239,7 +239,7 @@ impl LoadPlan {
     /// Returns whether the node that wrote the file had no more memory than the target, and had all
     /// of the target's indexes. That node may have been above its limit, by its last write or by its
     /// pending jobs.
-    fn is_from_equal_node(&self, target: &TargetStatus) -> bool {
+    pub fn is_from_equal_node(&self, target: &TargetStatus) -> bool {
         self.source_limit.is_some_and(|limit| limit <= target.data_limit())
             && self.other_indexes.is_empty()
     }

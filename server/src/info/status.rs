@@ -4,8 +4,8 @@ use steadfast_core::shard::Layout;
 use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::types;
 use steadfast_status::{
-    ListedMember, ListedNode, ListedShard, NodeStatus, OpenMove, Role, ShardMemory, ShardsReply,
-    StatusReply, Usage,
+    CrossSlotRequest, ListedMember, ListedNode, ListedShard, NodeStatus, OpenMove, Role,
+    ShardMemory, ShardsReply, StatusReply, Usage,
 };
 
 use super::{NodeView, health, topology};
@@ -122,7 +122,7 @@ fn outdated_flags(node: NodeView<'_>) -> Vec<String> {
 
 /// Returns the reply to `INSPECT SHARDS`, or `None` if the node has no `--shard`.
 pub(crate) fn shards_reply(node: NodeView<'_>, session: &Session) -> Option<ShardsReply> {
-    // A group with data has no layout until it becomes the first shard.
+    // A group that was founded without `--shard` has no layout until it becomes the first shard.
     let (machine, settings) = (node.machine(), &node.config().shard);
     let layout = machine.shard();
     let name = layout.map(Layout::name).or_else(|| settings.is_on().then_some(&settings.name))?;
@@ -153,6 +153,10 @@ pub(crate) fn shards_reply(node: NodeView<'_>, session: &Session) -> Option<Shar
         definitions_version: layout.map_or(0, Layout::version),
         encoded_nodes: encode_nodes(&topology::shard_status(node).nodes),
         encoded_layout: layout.map(Layout::encode),
+        last_cross_slot: node.front.stats.last_cross_slot.map(|(command, at)| CrossSlotRequest {
+            command: command.to_owned(),
+            age_seconds: node.front.env.now().saturating_sub(at).as_secs(),
+        }),
         open_move: layout.and_then(topology::open_move).map(|(target, remaining)| OpenMove {
             target: target.to_owned(),
             remaining_slots: remaining.len() as u64,
@@ -162,6 +166,8 @@ pub(crate) fn shards_reply(node: NodeView<'_>, session: &Session) -> Option<Shar
             used: machine.used_bytes(),
             limit: machine.memory_limit(),
             evictable: machine.candidate_bytes(),
+            stored: machine.stored_bytes(),
+            capacity: machine.gateways().min_capacity(),
         },
         shards: shards.collect(),
     })

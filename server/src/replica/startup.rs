@@ -31,7 +31,7 @@ pub(crate) struct Startup {
     has_reset_statistics: bool,
     /// Whether this node has proposed to make its group a shard.
     has_proposed_shard: bool,
-    /// Whether it has logged that the group has data, and so is not a shard yet.
+    /// Whether it has logged that the group is not new, and so is not a shard yet.
     has_reported_data: bool,
     shared_changes: SharedChanges,
 }
@@ -95,7 +95,7 @@ impl Startup {
         front.lifecycle.is_serving()
     }
 
-    /// Returns whether the node may serve with its `--shard`. Makes an empty group a shard, and stops
+    /// Returns whether the node may serve with its `--shard`. Makes a new group a shard, and stops
     /// the node if the state belongs to another shard.
     fn is_in_configured_shard(&mut self, replica: &mut Replica, front: &mut Frontend) -> bool {
         let name = &front.env.config().shard.name;
@@ -105,7 +105,7 @@ impl Startup {
             "" if self.has_proposed_shard => {
                 if !std::mem::replace(&mut self.has_reported_data, true) {
                     tracing::info!(
-                        "this cluster has data, so it serves all keys as before. Once all its nodes \
+                        "this cluster was founded without --shard, so it serves all keys as before. Once all its nodes \
                          have --shard, `steadfast shard create` makes it the first shard"
                     );
                 }

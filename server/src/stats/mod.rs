@@ -54,6 +54,9 @@ pub(crate) struct Stats {
     /// Shared, because logins are also checked while a long script is being applied.
     pub(crate) acl_log: RefCell<AclLog>,
     pub(crate) timeline: Timeline,
+    /// On a node that waits to become part of the first shard, the command and the monotonic time of
+    /// the last request whose keys were in several slots.
+    pub(crate) last_cross_slot: Option<(&'static str, Duration)>,
     samples: SampledStats,
 }
 
@@ -82,6 +85,7 @@ impl Stats {
             activity: Activity::new(started, started_ms, &env.config().stats),
             acl_log: RefCell::default(),
             timeline: Timeline::default(),
+            last_cross_slot: None,
             samples: SampledStats {
                 started,
                 started_ms,

@@ -26,7 +26,7 @@ pub use loading::{LoadingCause, LoadingReason};
 pub use node::{
     ListedMember, NO_QUORUM, NodeStatus, PeerTrust, Problem, Role, Severity, StatusReply, Usage,
 };
-pub use shards::{ListedNode, ListedShard, OpenMove, ShardMemory, ShardsReply};
+pub use shards::{CrossSlotRequest, ListedNode, ListedShard, OpenMove, ShardMemory, ShardsReply};
 
 /// Defines the conversions in this crate, so that the binary has one copy of the generic code.
 macro_rules! json_documents {

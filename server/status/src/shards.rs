@@ -17,8 +17,11 @@ pub struct ShardsReply {
     pub definitions_version: u64,
     /// The shard's nodes, in the form that `CLUSTER ASSIGN` takes.
     pub encoded_nodes: String,
-    /// The encoded layout. `None` if the group has data, and has not become a shard yet.
+    /// The encoded layout. `None` if the group was founded without `--shard`, and has not become a
+    /// shard yet.
     pub encoded_layout: Option<Vec<u8>>,
+    /// Until then, the last request to this node whose keys were in several slots.
+    pub last_cross_slot: Option<CrossSlotRequest>,
     /// The move that this shard is running.
     pub open_move: Option<OpenMove>,
     /// The slots that hold the stream of a feed, such as `0-99,200`.
@@ -66,6 +69,15 @@ impl ShardsReply {
     }
 }
 
+/// A request that a shard would have rejected with `CROSSSLOT`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CrossSlotRequest {
+    /// The name of its command.
+    pub command: String,
+    /// How long ago it arrived.
+    pub age_seconds: u64,
+}
+
 /// A running move of slots.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OpenMove {
@@ -76,7 +88,7 @@ pub struct OpenMove {
 }
 
 /// The memory for the keys of a shard, in bytes.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct ShardMemory {
     /// The size of the data.
     pub used: u64,
@@ -84,6 +96,10 @@ pub struct ShardMemory {
     pub limit: Option<u64>,
     /// The size of the keys that can be evicted.
     pub evictable: u64,
+    /// The size of the whole state.
+    pub stored: u64,
+    /// How much of it the smallest node can hold.
+    pub capacity: Option<u64>,
 }
 
 impl ShardMemory {

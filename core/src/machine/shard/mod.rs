@@ -38,9 +38,9 @@ pub const NOT_A_SHARD: ReplyError = ReplyError::from_static(
     "ERR this node is not part of a shard; nothing was changed. Start the nodes with --shard, and \
      run `steadfast shard create`",
 );
-const NOT_EMPTY: ReplyError = ReplyError::from_static(
-    "ERR only an empty group can become a shard without slots; nothing was changed. A group with \
-     data can become the only shard of a new deployment",
+const NOT_NEW: ReplyError = ReplyError::from_static(
+    "ERR only a new group can become a shard without slots; nothing was changed. Any other can \
+     become the only shard of a new deployment",
 );
 const DEAD_LETTER_IN_OTHER_SLOT: ReplyError = ReplyError::from_static(
     "ERR a queue rule has a dead-letter list in another slot than its queues; nothing was changed. \
@@ -154,7 +154,7 @@ pub(super) fn name(state: &mut State, name: &str) -> Result<()> {
         Some(_) => Err(ReplyError::SYNTAX),
         None => {
             let layout = new_layout(name.as_bytes())?;
-            is_empty(state).then(|| store_layout(state, &layout)).ok_or(NOT_EMPTY)
+            is_new(state).then(|| store_layout(state, &layout)).ok_or(NOT_NEW)
         }
     }
 }
@@ -280,10 +280,13 @@ fn check_first_shard(state: &State) -> Result<()> {
     }
 }
 
-/// Returns whether the state has nothing that names or creates a key.
-fn is_empty(state: &State) -> bool {
+/// Returns whether the group has never been in use. A member records its start before it serves. A
+/// node without peers and flags does not, and a recovery forgets the records, so data counts too.
+fn is_new(state: &State) -> bool {
     let tables = [TableId::QueueRules, TableId::Feeds];
-    state.databases_with_data().is_empty()
+    state.gateways.iter().all(|(_, it)| it.start_record.is_empty())
+        && !state.has_had_keys()
+        && state.databases_with_data().is_empty()
         && state.load_phase().is_none()
         && state.waiters.used_bytes() == 0
         && tables.into_iter().all(|table| state.tables.get(table).is_empty())

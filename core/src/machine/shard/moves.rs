@@ -246,7 +246,9 @@ impl Executor<'_> {
             if layout.shards()[plan.target as usize].is_removed {
                 return Err(MoveFailure::TargetRemoved);
             }
-            if bytes > SLOT_BYTES_MAX || !release_clients(self.state, &slots, self.sink) {
+            if bytes > self.state.slot_bytes_max()
+                || !release_clients(self.state, &slots, self.sink)
+            {
                 return Err(MoveFailure::TooLarge);
             }
             self.within_budget(|state| take_batch(state, batch, bytes))

@@ -218,3 +218,22 @@ fn history_of_all_shards_follows_a_move() {
     check(Some(&shards.nodes[1][0]), "history purge", 0, "purge the nodes of all shards");
     assert!(!has_secret());
 }
+
+#[test]
+fn backup_of_full_shards_fits_a_new_deployment_whose_slots_differ() {
+    let flags = ["--maxmemory", "1mb", "--maxmemory-policy", "noeviction"];
+    let (source, target) = (Shards::start(2, 1, &flags), Shards::start(2, 1, &flags));
+    let (a, value) = (Some(&source.nodes[0][0]), "v".repeat(10_000));
+    // Both hash tags are in the slots that the new shard `a` has at first.
+    check(a, "shard move 5061 --to b", 0, "");
+    for (shard, tag) in [(0, "b"), (1, "bar")] {
+        let mut client = source.client(shard);
+        for number in 0..80 {
+            assert_eq!(query(&mut client, &format!("SET {{{tag}}}{number} {value}")), "OK");
+        }
+    }
+    let backup = source.dir.path().join("backup").display().to_string();
+    check(a, &format!("backup {backup}"), 0, "");
+    check(Some(&target.nodes[0][0]), &format!("restore {backup}"), 0, "restored 160 keys");
+    assert_eq!(query(&mut target.client(1), "DBSIZE"), "80");
+}

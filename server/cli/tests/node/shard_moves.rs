@@ -125,8 +125,8 @@ fn source_serves_again_while_the_target_is_frozen() {
         (query(&mut a, &format!("GET {key}")) == "kept").then_some(())
     });
     // The second command must not overtake the retry of the first.
-    let moved = format!("-MOVED 0 127.0.0.1:{}", shards.nodes[0][0].port);
-    assert_eq!([next_reply(&mut worker), next_reply(&mut worker)], [&*moved; 2]);
+    let replies = [next_reply(&mut worker), next_reply(&mut worker)];
+    assert!(replies.iter().all(|it| it.starts_with("-TRYAGAIN a move")), "{replies:?}");
     wait_for("a retry is served", || {
         (query(&mut worker, &format!("LLEN {list}")) == "0").then_some(())
     });

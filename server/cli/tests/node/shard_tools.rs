@@ -257,8 +257,18 @@ fn a_cluster_with_data_grows_and_shrinks() {
     let b = start_shard(&shards, "b", "b");
     let (both, add) =
         (create(&[("a", &a), ("b", &b)]), format!("shard add b=127.0.0.1:{}", b.port));
-    check(None, &both, 1, "shard a has data");
-    check(None, &create(&[("a", &a)]), 0, "shard a owns slots 0-16383");
+    check(None, &both, 1, "shard a was founded without --shard");
+    let (only, mut client) = (create(&[("a", &a)]), a.client());
+    check(None, &format!("{only} --dry-run"), 0, "shard a would get slots 0-16383");
+    assert_eq!(["SELECT 2", "SET other 1"].map(|line| query(&mut client, line)), ["OK"; 2]);
+    check(None, &only, 1, "only database 0: 2.");
+    assert_eq!(query(&mut client, "EXISTS foo bar"), "0");
+    check(None, &only, 1, "a client sent EXISTS with keys in several slots");
+    for line in ["WATCH foo", "MULTI", "DEL other", "EXEC"] {
+        query(&mut client, line);
+    }
+    check(None, &only, 1, "a client sent EXEC with keys in several slots");
+    check(None, &format!("{only} --force"), 0, "shard a owns slots 0-16383");
     let feed = check(Some(&a), "shard feed events EVENTS $", 0, "events:{");
     check(None, &both, 3, "steadfast shard add"); // the Helm chart looks for this exit code
     check(Some(&a), &add, 0, "shard b has joined");
@@ -281,6 +291,38 @@ fn a_cluster_with_data_grows_and_shrinks() {
     check(Some(&b), "shard remove b", 0, "shard b was removed");
     assert_eq!(["GET foo", "GET bar"].map(|line| query(&mut a.client(), line)), ["1", "2"]);
     check(Some(&a), &add, 1, "empty data directories");
+}
+
+#[test]
+fn an_unused_cluster_keeps_serving_when_it_restarts_with_a_shard_name() {
+    let (dir, members) = (TempDir::new(), format!("1=127.0.0.1:{}", free_port()));
+    let secret = vec![("STEADFAST_SHARD_SECRET", PathBuf::from(crate::shards::SECRET))];
+    let mut a =
+        Node::start_with_env(secret, dir.path(), &["--node-id", "1", "--cluster", &members]);
+    drop(a.client());
+    a.kill_and_restart_with(&["--shard", "a", "--cluster-port", &free_port().to_string()]);
+    assert_eq!(query(&mut a.client(), "MSET foo 1 bar 2"), "OK");
+}
+
+#[test]
+fn a_slot_that_cannot_move_is_refused_before_any_other_moves() {
+    let shards = Shards::start(2, 1, &["--memory-limit", "64mb"]);
+    let (a, mut client) = (Some(&shards.nodes[0][0]), shards.client(1));
+    let (large, small) = (shards.key(1, "large"), shards.key(1, "small"));
+    assert_eq!(query(&mut client, &format!("SET {small} 1")), "OK");
+    let element = "v".repeat(100_000);
+    let mut push = |count| {
+        (0..count).for_each(|_| drop(query(&mut client, &format!("RPUSH {large} {element}"))));
+    };
+    push(120);
+    check(a, "shard remove b --dry-run", 1, &format!("`{large}` (11."));
+    check(a, "shard remove b", 1, "The move was not started");
+    check(a, "shard status --json", 0, r#""slots":[[8192,16383]]"#);
+    // Each size that the plan accepts must move.
+    while run(a, "shard remove b --dry-run").0 != 0 {
+        assert_eq!(query(&mut client, &format!("LTRIM {large} 3 -1")), "OK");
+    }
+    check(a, "shard remove b", 0, "shard b was removed");
 }
 
 #[test]

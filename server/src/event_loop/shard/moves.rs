@@ -251,11 +251,7 @@ impl ShardNode {
             _ => None,
         };
         let is_new = machine.shard().is_some_and(|layout| layout.incoming().is_none());
-        let limits = machine.total_bytes_max().zip(machine.configured_limit());
-        batch.filter(|_| is_new).zip(limits).is_none_or(|(batch, (total, limit))| {
-            let stored = machine.stored_bytes().saturating_add(batch.length).min(limit);
-            stored.saturating_add(batch.length.saturating_mul(2)) <= total
-        })
+        batch.filter(|_| is_new).is_none_or(|it| it.memory_bytes <= machine.slot_bytes_max())
     }
 
     /// Returns the answer to a request for the layout, or to a step with this result.

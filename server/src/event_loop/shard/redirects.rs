@@ -4,8 +4,8 @@
 //! connection's input. A write that was already on its way to the log is refused there, and its reply
 //! waits. It is not proposed again, because it could land behind a later one.
 //!
-//! After an abort, a refused write is redirected to this same shard. The commands that its client has
-//! sent behind it must not overtake the retry, so they are redirected too.
+//! After an abort, a refused write gets `TRYAGAIN`. The commands that its client has sent behind it
+//! must not overtake the retry, so they get it too.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -33,6 +33,10 @@ const MOVE_DELAYED: ReplyError = ReplyError::from_static(
     "TRYAGAIN the hash slot is moving to another shard, which is taking long; the command was not \
      applied. Retry it, and see `steadfast shard status`",
 );
+/// This is no `MOVED` to this shard, because redis-py would then take the node for a replica.
+const MOVE_ABORTED: ReplyError = ReplyError::from_static(
+    "TRYAGAIN a move of the hash slot was aborted; the command was not applied. Retry it",
+);
 
 /// The connections that a move affects, by client id.
 #[derive(Default)]
@@ -52,11 +56,11 @@ struct WaitingClient {
     is_settled: bool,
 }
 
-/// A connection whose refused writes were redirected to this shard.
+/// A connection that must retry its refused writes on this shard.
 struct RetryingClient {
     client: Rc<Client>,
     slots: Vec<u16>,
-    /// The reads with a lower ticket were sent before the redirect.
+    /// The reads with a lower ticket were sent before the refusal.
     next_ticket: u64,
 }
 
@@ -278,17 +282,15 @@ fn needs_frozen_slot(node: NodeView<'_>, client: &Client, request: &Request<'_>)
     slot.is_some_and(|slot| frozen.contains(&slot))
 }
 
-/// Returns the error for a request whose slot this shard has not served. It names the owner, which is
-/// this shard if the move was aborted.
+/// Returns the error for a request whose slot this shard has not served. It names the owner, unless
+/// the move was aborted.
 #[cold]
 fn redirect(node: NodeView<'_>, client: u64, slot: u16) -> ReplyError {
     let Some(layout) = layout(node) else { return NO_SLOTS };
     let session = node.front.clients.get(client).map(|client| client.session.borrow());
     let owner = match layout.owner_of(slot) {
         _ if layout.frozen_slots().contains(&slot) => return MOVE_DELAYED,
-        owner if owner == layout.local_index() => {
-            session.map(|session| topology::local_shard(node, &session))
-        }
+        Some(owner) if Some(owner) == layout.local_index() => return MOVE_ABORTED,
         owner => {
             let uses_tls = session.is_some_and(|session| session.endpoints.is_tls);
             owner.map(|owner| topology::other_shard(node, owner, uses_tls))

@@ -5,13 +5,14 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::OnceId;
-use steadfast_core::shard::NO_SLOTS;
+use steadfast_core::shard::{CROSS_SLOT, NO_SLOTS, merge_slots};
 use steadfast_core::spec::{Flags, flags};
 
 use super::redirects::{Redirects, ignores_move};
 use crate::client::transaction::QueuedCalls;
 use crate::commands::ResolvedCommand;
 use crate::event_loop::request::{CallState, Request};
+use crate::frontend::Frontend;
 use crate::info::{NodeView, topology};
 
 const DEFINITION_NOT_ALLOWED: ReplyError = ReplyError::from_static(
@@ -89,6 +90,19 @@ fn admit_other_command(
             redirects.check_slot(node, call.client_id, slot_of(once.session))
         }
         (None, _) => layout.check_all_slots(flags),
+    }
+}
+
+/// Remembers a request for `steadfast shard create` if a shard would reject it. `slots` has the slot
+/// of each of its parts.
+#[cold]
+pub(in crate::event_loop) fn record_cross_slot(
+    front: &mut Frontend,
+    request: &Request<'_>,
+    slots: impl IntoIterator<Item = Result<Option<u16>, ReplyError>>,
+) {
+    if slots.into_iter().try_fold(None, |all, slot| merge_slots(all, slot?)) == Err(CROSS_SLOT) {
+        front.stats.last_cross_slot = Some((request.command.name(), front.env.now()));
     }
 }
 

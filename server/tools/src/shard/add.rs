@@ -56,7 +56,7 @@ fn check(report: &ShardReport, layout: &Layout) -> Result<(), ShardError> {
     let name = report.name.clone();
     let listed = layout.position_of(name.as_bytes()).map(|at| &layout.shards()[at]);
     match listed {
-        _ if report.is_unsharded => Err(ShardError::HasData(name)),
+        _ if report.is_unsharded => Err(ShardError::NotNew(name)),
         _ if report.layout.is_removed() => Err(ShardError::WasRemoved(name)),
         Some(listed) if listed.cluster_id != report.cluster_id => Err(ShardError::NameInUse(name)),
         None if report

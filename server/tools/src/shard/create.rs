@@ -4,6 +4,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use clap::Args;
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::is_valid_name;
 use steadfast_server::config::{address, parse_address};
@@ -11,7 +12,7 @@ use steadfast_status::ShardsReply;
 
 use super::deployment::{ShardClient, retry_if};
 use super::error::{NodeError, ShardError};
-use super::moves::describe_slots;
+use super::moves::{DRY_RUN, describe_slots};
 use super::report::{ShardNode, ShardReport};
 use crate::client::args::NodeArgs;
 use crate::cluster::polls;
@@ -19,6 +20,23 @@ use crate::cluster::status::assess_group;
 
 /// The most problems that an error lists. A wrong secret causes one for every node.
 const LISTED_PROBLEMS_MAX: usize = 6;
+/// A cross-slot request within this time keeps a cluster from becoming a shard.
+const CROSS_SLOT_SECONDS: u64 = 600;
+
+/// The flags of `steadfast shard create`.
+#[derive(Debug, Clone, Args)]
+pub(super) struct CreateOptions {
+    /// Run the checks and print the slots, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Make a cluster the first shard even if its clients have sent cross-slot requests in the last
+    /// ten minutes, or if it has keys outside database 0.
+    #[arg(long)]
+    force: bool,
+    /// How long to wait for the links between the shards.
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    timeout: u64,
+}
 
 /// The name of a shard, and the client address of one of its nodes.
 #[derive(Debug, Clone)]
@@ -42,22 +60,37 @@ impl FromStr for NewShard {
 }
 
 /// Assigns the slots, and waits until the shards are connected. Returns the message for the
-/// operator. `options` has the credentials and the TLS options.
+/// operator. `node` has the credentials and the TLS options.
 pub(super) fn run(
-    options: &NodeArgs,
+    node: &NodeArgs,
     shards: &[NewShard],
-    timeout: Duration,
+    options: &CreateOptions,
 ) -> Result<String, ShardError> {
-    let mut clients = connect_all(options, shards, timeout)?;
-    if let Some(client) = clients.iter().find(|client| client.report().is_unsharded) {
-        if clients.len() > 1 {
-            return Err(ShardError::HasData(client.name().to_owned()));
+    let timeout = Duration::from_secs(options.timeout);
+    let mut clients = connect_all(node, shards, timeout)?;
+    if let Some(client) = clients.iter_mut().find(|client| client.report().is_unsharded) {
+        if shards.len() > 1 {
+            return Err(ShardError::NotNew(client.name().to_owned()));
         }
-        check_members(client)?;
+        let members = connect_members(client)?;
+        if !options.force {
+            check_clients(client, &members)?;
+        }
     }
     let reports: Vec<&ShardReport> = clients.iter().map(ShardClient::report).collect();
     reports.iter().try_for_each(|report| check_layout(report, &reports))?;
     check_definitions(&reports)?;
+    if options.dry_run {
+        let lines = reports.iter().enumerate().map(|(at, report)| {
+            let [first, last] = slots(at, shards.len());
+            if report.shards.is_empty() {
+                format!("shard {} would get slots {first}-{last}\n", report.name)
+            } else {
+                format!("shard {} would keep its slots\n", report.name)
+            }
+        });
+        return Ok(lines.collect::<Vec<_>>().concat() + DRY_RUN);
+    }
 
     // A shard whose slots have moved takes only the addresses from this command.
     let mut command = vec!["CLUSTER".to_owned(), "ASSIGN".to_owned()];
@@ -85,7 +118,8 @@ pub(crate) fn run_if_needed(
 ) -> Result<(), ShardError> {
     let mut clients = connect_all(options, shards, timeout)?;
     if clients.iter().any(|it| it.layout().shards().is_empty() || it.layout().may_lack_shards()) {
-        return run(options, shards, timeout).map(drop);
+        let flags = CreateOptions { dry_run: false, force: false, timeout: timeout.as_secs() };
+        return run(options, shards, &flags).map(drop);
     }
     clients.retain(|client| !client.layout().is_removed());
     wait_until_ready(&mut clients, timeout)
@@ -130,18 +164,33 @@ fn slots(at: usize, count: usize) -> [u16; 2] {
     [start(at) as u16, (start(at + 1) - 1) as u16]
 }
 
-/// Checks that every member of a cluster with data runs with the same `--shard`. Any other member
-/// would stop when the cluster becomes a shard.
-fn check_members(client: &ShardClient) -> Result<(), ShardError> {
+/// Connects to every member of a cluster that is not a shard yet, and checks that it runs with the
+/// same `--shard`. Any other member would stop when the cluster becomes a shard.
+fn connect_members(client: &ShardClient) -> Result<Vec<ShardNode>, ShardError> {
+    let not_ready = |problem| ShardError::MemberNotReady { name: client.name().into(), problem };
     let group = assess_group(client.args());
-    let mut problems = group.nodes.iter().filter_map(|node| {
-        let error = ShardNode::connect_at(&node.address, client.name(), client.args()).err()?;
-        Some(format!("node {} at {error}", node.id))
+    if group.nodes.is_empty() {
+        return Err(not_ready(group.problems.concat()));
+    }
+    let members = group.nodes.iter().map(|node| {
+        let connected = ShardNode::connect_at(&node.address, client.name(), client.args());
+        connected.map_err(|error| not_ready(format!("node {} at {error}", node.id)))
     });
-    let problem =
-        if group.nodes.is_empty() { Some(group.problems.concat()) } else { problems.next() };
-    let name = client.name().to_owned();
-    problem.map_or(Ok(()), |problem| Err(ShardError::MemberNotReady { name, problem }))
+    members.collect()
+}
+
+/// Checks that the clients of a cluster are not known to need what a shard cannot do.
+fn check_clients(client: &mut ShardClient, members: &[ShardNode]) -> Result<(), ShardError> {
+    let requests = members.iter().filter_map(|member| member.report.last_cross_slot.as_ref());
+    let recent = requests.filter(|request| request.age_seconds < CROSS_SLOT_SECONDS);
+    if let Some(request) = recent.min_by_key(|request| request.age_seconds) {
+        let (command, seconds) = (request.command.clone(), request.age_seconds);
+        return Err(ShardError::CrossSlotClients { command, seconds });
+    }
+    let keyspace = client.call(&["INFO", "keyspace"])?.lossy_text();
+    let databases = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':'));
+    let others: Vec<_> = databases.map(|(db, _)| db).filter(|db| *db != "0").collect();
+    if others.is_empty() { Ok(()) } else { Err(ShardError::OtherDatabases(others.join(", "))) }
 }
 
 /// Checks that `report` has either no layout, or one that lists the shards `all`. If one of those

@@ -77,10 +77,21 @@ pub(crate) enum ShardError {
     )]
     OtherDefinitions { name: String, first: String },
     #[error(
-        "shard {0} has data, so it must begin a deployment on its own. Nothing was changed. \
-         Run `steadfast shard create` with only this shard, and add empty shards afterwards"
+        "shard {0} was founded without --shard, so it must begin a deployment on its own. Nothing \
+         was changed. Run `steadfast shard create` with only this shard, and add new shards afterwards"
     )]
-    HasData(String),
+    NotNew(String),
+    #[error(
+        "{seconds} s ago, a client sent {command} with keys in several slots, which a shard rejects. \
+         Nothing was changed. Give those keys one hash tag, and try again after ten minutes. Celery \
+         needs a cluster without shards. To go on anyway, add --force"
+    )]
+    CrossSlotClients { command: String, seconds: u64 },
+    #[error(
+        "these databases have keys, but most cluster clients use only database 0: {0}. Nothing was \
+         changed. Move or delete those keys. To go on anyway, add --force"
+    )]
+    OtherDatabases(String),
     #[error(
         "cannot confirm that every member of the cluster runs with --shard {name}: {problem}. \
          Nothing was changed. Start all members with that flag and the shard secret"
@@ -133,11 +144,12 @@ pub(crate) enum ShardError {
     )]
     FeedSlots { name: String, slots: SlotSet },
     #[error(
-        "slots {0} have more than {max} each, which is too much to move. The move was not started. \
-         Delete some of their keys, which CLUSTER GETKEYSINSLOT lists",
+        "slots {slots} are too large to move. Their largest keys in database 0 are: {keys}. The move \
+         was not started. Shrink or delete those keys. Up to {max}, more memory for both shards \
+         helps too",
         max = format_bytes(SLOT_BYTES_MAX)
     )]
-    LargeSlots(SlotSet),
+    LargeSlots { slots: SlotSet, keys: String },
     #[error(
         "shard {name} would need about {}, but has room for {}. The move was not started. {}",
         format_bytes(*.needed),

@@ -21,9 +21,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use steadfast_core::shard::SlotSet;
 
-use create::NewShard;
+use create::{CreateOptions, NewShard};
 pub(crate) use error::ShardError;
 use moves::MoveOptions;
+pub(crate) use moves::give_slots;
 
 use crate::client::args::NodeArgs;
 use crate::progress::{print_notice, print_result};
@@ -42,16 +43,14 @@ pub(crate) struct ShardArgs {
 #[derive(Debug, Clone, Subcommand)]
 enum ShardAction {
     /// Split the hash slots evenly between new shards, and wait until the shards are connected.
-    /// A single shard may be an existing cluster with data. After a failure, run the same command
-    /// again.
+    /// A single shard may be an existing cluster. After a failure, run the same command again.
     Create {
         /// The name of each shard, as in --shard, and the client address of any of its nodes. The
         /// first shard becomes the configuration shard.
         #[arg(required = true, value_name = "NAME=HOST:PORT")]
         shards: Vec<NewShard>,
-        /// How long to wait for the links between the shards.
-        #[arg(long, value_name = "SECONDS", default_value_t = 30)]
-        timeout: u64,
+        #[command(flatten)]
+        options: CreateOptions,
     },
     /// Add empty shards to the deployment, without slots. After a failure, run the same command
     /// again.
@@ -110,9 +109,7 @@ const EXIT_OTHER_LAYOUT: u8 = 3;
 pub(crate) fn run(args: &ShardArgs) -> ExitCode {
     let result = match &args.action {
         ShardAction::Status { json } => return status::run(&args.node, *json),
-        ShardAction::Create { shards, timeout } => {
-            create::run(&args.node, shards, Duration::from_secs(*timeout))
-        }
+        ShardAction::Create { shards, options } => create::run(&args.node, shards, options),
         ShardAction::Add { shards, timeout } => {
             add::run(&args.node, shards, Duration::from_secs(*timeout))
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::{CONFIGURATION_SHARD, SlotSet};
+use steadfast_server::import::report::format_bytes;
 
 use super::deployment::{Deployment, ShardClient};
 use super::error::ShardError;
@@ -15,7 +16,10 @@ use super::report::MoveState;
 use crate::client::args::NodeArgs;
 use crate::progress::{print_notice, print_result};
 
-const DRY_RUN: &str = "this was a dry run, so nothing was changed";
+pub(super) const DRY_RUN: &str = "this was a dry run, so nothing was changed";
+const TIMEOUT_SECONDS: u64 = 30;
+/// How many keys an error about large slots names.
+const NAMED_KEYS_MAX: usize = 5;
 
 /// The flags of the subcommands that move slots.
 #[derive(Debug, Clone, Args)]
@@ -27,7 +31,7 @@ pub(super) struct MoveOptions {
     #[arg(long)]
     evict: bool,
     /// How long to wait for a shard that is not available, and for a move that makes no progress.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS)]
     timeout: u64,
 }
 
@@ -60,6 +64,12 @@ pub(super) fn move_slots(
     check_moved(stayed)?;
     deployment.check_owner(slots, name)?;
     Ok(format!("every shard confirms that shard {name} owns slots {slots}"))
+}
+
+/// Like [`move_slots`], with the default options.
+pub(crate) fn give_slots(seed: &NodeArgs, slots: &SlotSet, name: &str) -> Result<(), ShardError> {
+    let options = MoveOptions { dry_run: false, evict: false, timeout: TIMEOUT_SECONDS };
+    move_slots(seed, slots, name, &options).map(drop)
 }
 
 /// Gives all shards equally many slots. Returns the message for the operator.
@@ -184,6 +194,13 @@ fn execute(
     } else {
         print_result(usage.describe(moves));
     }
+    let large = usage.large_slots(moves);
+    if !large.is_empty() {
+        return Err(ShardError::LargeSlots {
+            keys: name_largest_keys(deployment, &large)?,
+            slots: large,
+        });
+    }
     usage.check(moves, options.evict)?;
     if options.dry_run {
         return Ok(None);
@@ -196,6 +213,21 @@ fn execute(
         deployment.check_owner(&slots.difference(&stayed), &usage.shards[*target].name)?;
     }
     Ok(Some(stayed))
+}
+
+/// Lists the largest keys of the first of `slots`, with their sizes.
+fn name_largest_keys(deployment: &mut Deployment, slots: &SlotSet) -> Result<String, ShardError> {
+    let mut keys = Vec::new();
+    for shard in &mut deployment.shards {
+        let owned = slots.intersection(&shard.layout().owned_slots());
+        for slot in owned.iter().take(NAMED_KEYS_MAX) {
+            keys.extend(shard.repeat(|node| node.key_sizes(slot))?);
+        }
+    }
+    keys.sort_unstable_by(|one, other| other.cmp(one));
+    let named = keys.iter().take(NAMED_KEYS_MAX);
+    let named = named.map(|(bytes, key)| format!("`{key}` ({})", format_bytes(*bytes)));
+    Ok(named.collect::<Vec<_>>().join(", "))
 }
 
 fn check_moved(stayed: SlotSet) -> Result<(), ShardError> {

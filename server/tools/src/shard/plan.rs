@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::{SLOT_BYTES_MAX, SlotSet};
+use steadfast_core::state::memory::slot_bytes_max;
 use steadfast_server::import::report::format_bytes;
 use steadfast_status::ShardMemory;
 
@@ -157,14 +158,32 @@ impl Usage {
         slots.iter().map(|slot| self.slot_bytes[usize::from(slot)]).sum()
     }
 
-    /// Checks that each slot can move, and that each target has room for its new keys.
-    pub(super) fn check(&self, moves: &[Move], may_evict: bool) -> Result<(), ShardError> {
-        let too_large = self.slots_above(SLOT_BYTES_MAX);
-        if let Some(slots) =
-            moves.iter().map(|it| it.slots.intersection(&too_large)).find(|it| !it.is_empty())
-        {
-            return Err(ShardError::LargeSlots(slots));
+    /// Returns the slots of `moves` that are too large for their source or their target. The source
+    /// has more memory once its small slots have left, and the target may have got all others.
+    pub(super) fn large_slots(&self, moves: &[Move]) -> SlotSet {
+        let mut large = SlotSet::default();
+        for Move { source, target, slots } in moves {
+            let [from, to] = [source, target].map(|at| self.shards[*at].memory);
+            let staying = self.slots_above(slot_bytes_max(from.stored, from.capacity));
+            let leaving = moves.iter().filter(|it| it.source == *source);
+            let freed: u64 = leaving.map(|it| self.bytes_of(&it.slots.difference(&staying))).sum();
+            let source_max = slot_bytes_max(from.stored.saturating_sub(freed), from.capacity);
+            let arriving = moves.iter().filter(|it| it.target == *target);
+            let arriving: u64 = arriving.map(|it| self.bytes_of(&it.slots)).sum();
+            let free = to.limit.map_or(u64::MAX, |limit| limit.saturating_sub(to.used));
+            for slot in slots.iter() {
+                let bytes = self.slot_bytes[usize::from(slot)];
+                let stored = to.stored + (arriving - bytes).min(free);
+                if bytes > source_max.min(slot_bytes_max(stored, to.capacity)) {
+                    large.set(slot..slot + 1, true);
+                }
+            }
         }
+        large
+    }
+
+    /// Checks that each target has room for its new keys.
+    pub(super) fn check(&self, moves: &[Move], may_evict: bool) -> Result<(), ShardError> {
         for (at, ShardUsage { name, memory, .. }) in self.shards.iter().enumerate() {
             let Some(limit) = memory.limit else { continue };
             let (mut needed, mut kept) = (memory.used, memory.kept_of(memory.used));
@@ -225,11 +244,7 @@ mod tests {
             name: name.into(),
             slots: slots(owned),
             feed_slots: SlotSet::default(),
-            memory: ShardMemory {
-                used: 100 * slots(owned).len() as u64,
-                limit: None,
-                evictable: 0,
-            },
+            memory: ShardMemory { used: 100 * slots(owned).len() as u64, ..ShardMemory::default() },
         });
         Usage { shards: shards.collect(), slot_bytes: vec![100; SLOTS] }
     }
@@ -276,7 +291,12 @@ mod tests {
         let mut usage = usage(&["0-99", "100-16383"]);
         let moves = usage.gather(&slots("100-199"), 0).expect("there are no feeds");
         let mut check = |limit, evictable, may_evict| {
-            usage.shards[0].memory = ShardMemory { used: 10_000, limit: Some(limit), evictable };
+            usage.shards[0].memory = ShardMemory {
+                used: 10_000,
+                limit: Some(limit),
+                evictable,
+                ..ShardMemory::default()
+            };
             match usage.check(&moves, may_evict) {
                 Err(ShardError::NoRoom { fits_by_eviction, .. }) => Some(fits_by_eviction),
                 result => result.map(|()| None).expect("there is no other error"),
@@ -286,7 +306,22 @@ mod tests {
         assert_eq!(check(15_000, 5_000, false), Some(true));
         assert_eq!(check(15_000, 5_000, true), None);
         assert_eq!(check(15_000, 4_000, true), Some(false));
-        usage.slot_bytes[150] = SLOT_BYTES_MAX + 1;
-        assert!(matches!(usage.check(&moves, true), Err(ShardError::LargeSlots(_))));
+    }
+
+    #[test]
+    fn slot_must_fit_into_the_memory_of_both_shards() {
+        const MIB: u64 = 1 << 20;
+        let mut usage = usage(&["0-99", "100-16383"]);
+        let moves = usage.drain(1);
+        (usage.slot_bytes[150], usage.slot_bytes[151]) = (SLOT_BYTES_MAX + 1, 10 * MIB);
+        assert_eq!(usage.large_slots(&moves), slots("150"));
+        usage.slot_bytes[150] = MIB;
+        for (shard, stored, expected) in [(0, 20, ""), (0, 95, "151"), (1, 20, ""), (1, 95, "151")]
+        {
+            usage.shards.iter_mut().for_each(|it| it.memory.capacity = None);
+            let memory = &mut usage.shards[shard].memory;
+            (memory.stored, memory.capacity) = (stored * MIB, Some(100 * MIB));
+            assert_eq!(usage.large_slots(&moves), slots(expected), "{shard} {stored}");
+        }
     }
 }

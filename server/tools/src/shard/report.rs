@@ -17,7 +17,7 @@ use crate::cluster::discovery;
 #[derive(Debug)]
 pub(super) struct ShardReport {
     reply: ShardsReply,
-    /// Whether the group has data, and has not become a shard yet.
+    /// Whether the group was founded without `--shard`, and has not become a shard yet.
     pub(super) is_unsharded: bool,
     /// It lists no shards until this one has joined a deployment.
     pub(super) layout: Layout,
@@ -166,6 +166,18 @@ impl ShardNode {
         let sizes: Option<Vec<u64>> = reply.list().iter().map(size).collect();
         let unexpected = || node_error(&self.args, "unexpected reply to INSPECT SLOTS".to_owned());
         sizes.filter(|sizes| !sizes.is_empty()).ok_or_else(unexpected)
+    }
+
+    /// Returns the bytes and the name of up to 1,000 keys of a slot in database 0.
+    pub(super) fn key_sizes(&mut self, slot: u16) -> Result<Vec<(u64, String)>, NodeError> {
+        let keys = self.call(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), "1000"])?;
+        let mut sizes = Vec::new();
+        for key in keys.list().iter().filter_map(Frame::text) {
+            if let Frame::Int(bytes) = self.call(&[&b"MEMORY"[..], b"USAGE", key])? {
+                sizes.push((bytes.unsigned_abs(), key.escape_ascii().to_string()));
+            }
+        }
+        Ok(sizes)
     }
 
     /// Returns the keys of the feeds in database 0.

@@ -30,12 +30,14 @@ use crate::bucket::BucketPath;
 use crate::client::args::NodeArgs;
 use crate::offline::check::shard_files;
 use crate::progress::{Progress, Unit, print_notice};
+use crate::shard::give_slots;
 use crate::signals::StopSignals;
 
 /// The path that stands for standard input.
 const STANDARD_INPUT: &str = "-";
 
 /// The files of one cluster or one shard.
+#[derive(Clone)]
 pub(super) struct Input {
     pub(super) files: OpenFiles,
     /// The slots whose keys are taken from these files.
@@ -181,15 +183,25 @@ pub(super) async fn restore(
     args: &RestoreArgs,
     inputs: Vec<Input>,
 ) -> Result<String, TransferError> {
-    let users = BackupUsers::new(args.target.user.as_deref().unwrap_or_default());
-    let options = CopyOptions {
+    let options = || CopyOptions {
         existing: if args.empty_first { ExistingData::Flush } else { ExistingData::MustBeEmpty },
-        users: Some(users),
+        users: Some(BackupUsers::new(args.target.user.as_deref().unwrap_or_default())),
         applies_settings: args.with_settings,
         ..CopyOptions::default()
     };
     let checks = Checks { needs_all: true, may_evict: args.evict, replaces_users: args.with_users };
-    let stats = load(&args.target, inputs, options, checks).await?;
+    let stats = match load(&args.target, inputs.clone(), options(), checks).await {
+        Err(TransferError::OtherSlots(owners)) => {
+            print_notice(
+                "the backup fits only if each shard has the slots of one file. Moving them",
+            );
+            for (name, slots) in owners {
+                give_slots(&args.target, &slots, &name).map_err(TransferError::SlotsNotMoved)?;
+            }
+            load(&args.target, inputs, options(), checks).await?
+        }
+        result => result?,
+    };
     let done = format!("restored {}", summary(&stats));
     let done = match stats.other_settings.join(", ") {
         settings if settings.is_empty() => done,
@@ -273,16 +285,41 @@ async fn load(
     };
     let (applies_settings, restores_users) = (options.applies_settings, options.users.is_some());
     let mut load = Load::begin(&targets, options).await?;
-    for at in 0..targets.len() {
+    let mut owners = owners_as_in_backup(&inputs, &targets);
+    for (at, target) in targets.iter().enumerate() {
         let own = parts.iter().zip(&plans).filter(|(part, _)| part.target == at);
         let own: Vec<_> = own.filter_map(|(_, plan)| plan.as_ref()).collect();
         let settings = plans[0].as_ref().filter(|_| applies_settings);
-        load.on(at, async |it| check_target(it, &own, settings, existing, checks).await).await?;
+        if own.iter().any(|plan| !plan.is_from_equal_node(&target.status)) {
+            owners = None;
+        }
+        let checked =
+            load.on(at, async |it| check_target(it, &own, settings, existing, checks).await);
+        checked.await.map_err(|error| match owners.take() {
+            Some(owners) if error.is_too_large() => TransferError::OtherSlots(owners),
+            _ => error,
+        })?;
     }
     let result = copy_all(&mut load, &inputs, parts.iter().zip(plans)).await;
     let mut stats = load.stats();
     stats.source_shard.take_if(|_| inputs.len() > 1);
     result.map_err(|error| error.with_progress(&stats, existing, restores_users)).map(|()| stats)
+}
+
+/// Returns a shard's name for the slots of each input, if there is one empty shard for each, and
+/// their slots differ from those of the inputs.
+fn owners_as_in_backup(inputs: &[Input], targets: &[Target]) -> Option<Vec<(String, SlotSet)>> {
+    let is_possible =
+        inputs.len() == targets.len() && targets.iter().all(|it| it.status.keys() == 0);
+    let has_owner = |input: &Input| targets.iter().any(|target| target.slots == input.slots);
+    if !is_possible || inputs.len() < 2 || inputs.iter().all(has_owner) {
+        return None;
+    }
+    // Both lists are sorted by name.
+    let owners = targets.iter().zip(inputs);
+    owners
+        .map(|(target, input)| Some((target.status.shard()?.into(), input.slots.clone())))
+        .collect()
 }
 
 /// Checks that shards can run all commands of an append-only file.

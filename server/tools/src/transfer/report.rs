@@ -15,6 +15,7 @@ use thiserror::Error;
 use super::source::SourceError;
 use crate::client::io_error_message;
 use crate::progress::print_notice;
+use crate::shard::ShardError;
 
 /// An error from `steadfast import` or `restore`. `done` describes the data that was written.
 #[derive(Debug, Error)]
@@ -61,6 +62,11 @@ pub(super) enum TransferError {
     InDir(PathBuf, #[source] HistoryError),
     #[error("the data comes from a shard that had no slots. Nothing was changed")]
     NoSourceSlots,
+    /// Has the name of each shard, and the slots that it needs.
+    #[error("the backup fits only if each shard has the slots of one file. Nothing was restored")]
+    OtherSlots(Vec<(String, SlotSet)>),
+    #[error("cannot give the shards the slots of the backup, so nothing was restored: {0}")]
+    SlotsNotMoved(#[source] ShardError),
     #[error(
         "--empty-first would also delete the keys of slots {0}, which the data does not cover. \
          Nothing was changed. Restore the data of all shards, or keep the existing keys"
@@ -164,6 +170,17 @@ impl TransferError {
             _ => " with --empty-first",
         };
         Self::PartlyWritten { done: stats.to_string(), flags, source: self.into() }
+    }
+
+    /// Returns whether the data was refused because it does not fit.
+    pub(super) fn is_too_large(&self) -> bool {
+        match self {
+            Self::OnShard(_, error) => error.is_too_large(),
+            Self::Import(ImportError::Verification(error)) => {
+                matches!(**error, ImportError::TooLarge { .. })
+            }
+            _ => false,
+        }
     }
 
     /// Returns 3 if the load has ended but left something out, and otherwise 1.
