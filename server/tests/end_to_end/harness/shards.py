@@ -117,9 +117,9 @@ class Shards:
     def ports(self):
         return [node.port for node in self.nodes]
 
-    def create(self):
+    def create(self, *options):
         """Assigns the slots, and waits until every node has links to all others."""
-        create(self.binary, {shard.name: shard.ports[0] for shard in self})
+        create(self.binary, {shard.name: shard.ports[0] for shard in self}, *options)
         self.wait()
 
     def add(self):

@@ -46,7 +46,7 @@ class ShardedRun(Checks):
         super().__init__(ADD_SHARD.name)
         self._groups, self._limited = groups, _LimitedProcesses(processes, groups)
         self._shards = Shards.from_cluster(self._limited, binary, self._fill, FLAGS)
-        self._shards.create()
+        self._shards.create("--force")  # the data has keys in database 1
         self._data.hold_jobs(self._client())  # the restart has returned them
         self._limit_cpu(self._shards[0])
         self._applications = Applications(processes, self._shards.ports, TAGS)

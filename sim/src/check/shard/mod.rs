@@ -36,7 +36,7 @@ pub use search::Documents;
 use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::code;
-use crate::history::{CLOSED, ConnectionId, Operation, Outcome, Request};
+use crate::history::{CLOSED, ConnectionId, MOVE_ABORTED, Operation, Outcome, Request};
 use crate::plan::Layout;
 use crate::trace::readable;
 
@@ -277,6 +277,9 @@ pub fn is_expected_refusal(operation: &Operation, shards: &[ShardObserver]) -> b
         }
         "CLUSTERDOWN" => {
             shard.assigned_at().is_none_or(|at| operation.invoked < at + ASSIGNMENT_LAG)
+        }
+        "TRYAGAIN" if error.starts_with(MOVE_ABORTED) => {
+            shard.aborts.iter().any(|at| Some(*at) <= operation.returned)
         }
         "TRYAGAIN" => operation.request.name() == b"FLUSHALL" && error.contains("are moving"),
         _ => false,
