@@ -47,9 +47,9 @@ pub enum Control {
     /// Makes a new group a shard with this name and without slots.
     #[prost(string, tag = "9")]
     NameShard(String),
-    /// Records the addresses of another shard's nodes.
-    #[prost(message, tag = "10")]
-    SetShardNodes(ShardNodes),
+    /// Records the addresses of this shard's nodes. See [`crate::shard::Shard::nodes`].
+    #[prost(string, tag = "10")]
+    SetShardNodes(String),
     /// Installs a copy of the users, settings, queue rules and indexes, if it is newer.
     #[prost(message, tag = "11")]
     InstallDefinitions(DefinitionsCopy),
@@ -110,7 +110,7 @@ impl fmt::Display for Control {
             Self::Configure(_) => f.write_str("apply flags and config files"),
             Self::Settle(_) => f.write_str("settle a ONCE request"),
             Self::NameShard(name) => write!(f, "become shard {name}"),
-            Self::SetShardNodes(shard) => write!(f, "record the nodes of shard {}", shard.name),
+            Self::SetShardNodes(_) => f.write_str("record the nodes of this shard"),
             Self::InstallDefinitions(copy) => write!(f, "install definitions {}", copy.version),
             Self::MergeLayout(_) => f.write_str("merge the layout of another shard"),
             Self::Move(StepMessage { step }) => f.write_str(match step {
@@ -122,6 +122,7 @@ impl fmt::Display for Control {
                 Some(MoveStep::Discard(_)) => "discard a batch of slots",
                 Some(MoveStep::Finish(_)) => "finish a batch of slots",
                 Some(MoveStep::Repair(_)) => "repair the layout",
+                Some(MoveStep::TakeSlots(_)) => "take the slots of a lost shard",
                 None => "an unknown step of a move",
             }),
         }
@@ -203,17 +204,6 @@ pub struct Settle {
     /// On a shard, a key in the slot of the request.
     #[prost(bytes = "vec", optional, tag = "1")]
     pub key: Option<Vec<u8>>,
-}
-
-/// The arguments of [`Control::SetShardNodes`].
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct ShardNodes {
-    /// The name of the shard.
-    #[prost(string, tag = "1")]
-    pub name: String,
-    /// See [`crate::shard::Shard::nodes`].
-    #[prost(string, tag = "2")]
-    pub nodes: String,
 }
 
 /// The arguments of [`Control::InstallDefinitions`].

@@ -7,7 +7,7 @@ use super::{Executor, Outcome, Sink, shard};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::entry::RequestBody;
-use crate::shard::{Layout, Rejection};
+use crate::shard::Rejection;
 use crate::state::State;
 
 impl Executor<'_> {
@@ -86,9 +86,8 @@ fn set_capacity(state: &mut State, node: u64, capacity: &Capacity) {
 }
 
 fn configure(state: &mut State, node: u64, config: StartConfig, sink: &mut dyn Sink) -> Result<()> {
-    // An operator may need the new password to list the shards. The version stays low.
-    if !config.values.is_empty() && !state.shard().is_some_and(Layout::may_lack_shards) {
-        shard::begin_change(state)?;
+    if !config.values.is_empty() {
+        shard::begin_change_of_flags(state)?;
         state.commit();
     }
     apply_start_config(state, node, config, sink)

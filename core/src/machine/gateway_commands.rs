@@ -13,7 +13,8 @@ use crate::commands::server::{acl, config};
 use crate::entry::UnblockMode;
 use crate::spec::local_commands::{
     ACL_DELUSER, ACL_LOAD, ACL_SETUSER, CLIENT_UNBLOCK, CLUSTER_ADDSHARD, CLUSTER_ASSIGN,
-    CLUSTER_LEAVE, CLUSTER_MERGE, CLUSTER_MOVESLOTS, CONFIG_SET,
+    CLUSTER_DROPSHARD, CLUSTER_LEAVE, CLUSTER_MERGE, CLUSTER_MOVESLOTS, CLUSTER_REPLACE,
+    CONFIG_SET,
 };
 use crate::spec::{Arity, CommandFamily, CommandGroup, CommandSpec, Table};
 use crate::state::State;
@@ -57,9 +58,11 @@ const COMMANDS: &[CommandSpec<GatewayHandler>] = &[
     entry(CLIENT_UNBLOCK.name, 4, GatewayHandler::Unblock),
     CLUSTER_ADDSHARD.with_handler(GatewayHandler::Layout(shard::add)),
     CLUSTER_ASSIGN.with_handler(GatewayHandler::Layout(shard::assign)),
+    CLUSTER_DROPSHARD.with_handler(GatewayHandler::Layout(shard::give_up)),
     CLUSTER_LEAVE.with_handler(GatewayHandler::Layout(shard::leave)),
     CLUSTER_MERGE.with_handler(GatewayHandler::Layout(shard::merge)),
     CLUSTER_MOVESLOTS.with_handler(GatewayHandler::Layout(shard::plan_move)),
+    CLUSTER_REPLACE.with_handler(GatewayHandler::Layout(shard::replace)),
     CONFIG_SET.with_handler(GatewayHandler::Definitions(&config::SET)),
     entry("FENCEFLOOR", 2, GatewayHandler::FenceFloor),
     entry("RAFT|PURGE", 2, GatewayHandler::Purge),

@@ -83,7 +83,7 @@ impl StateMachine {
     /// Turns this state into the initial state of a new cluster. Keys, scripts, functions, users
     /// and settings are kept. The old members are removed, along with their blocked clients,
     /// subscriptions, partially received requests and memory limits. Pending jobs go back to their
-    /// queues. A shard serves no slot until the other shards or an operator confirm its layout.
+    /// queues. A shard is detached from its deployment.
     ///
     /// `newest_stamp` is the latest known stamp of the old cluster, even if its entry was not
     /// applied here. Log time and fencing tokens continue from this stamp. The stamp's wall offset
@@ -100,6 +100,6 @@ impl StateMachine {
             remove_clients(&mut self.state, node, Gone::Process, sink);
         }
         self.state.move_to_cluster(cluster_id, newest_stamp);
-        super::shard::begin_repair(&mut self.state);
+        super::shard::detach(&mut self.state);
     }
 }

@@ -12,13 +12,14 @@ use super::moves::{Batch, BatchPhase, MovePlan};
 use super::slots::{NO_SLOTS, Rejection};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
+use crate::base::xxh3::xxh3_128;
 use crate::spec::Flags;
 
 /// The index of the shard that orders all changes to the users, settings, queue rules and indexes.
 pub const CONFIGURATION_SHARD: usize = 0;
 
-/// The version of the definitions of a recovered shard that may have forgotten other shards. It is
-/// lower than theirs, so their definitions replace its own.
+/// The version of the definitions of an empty or retired group that replaces a shard. It is lower than
+/// that of any other shard, whose definitions therefore replace them.
 pub const UNCONFIRMED_VERSION: u64 = 1;
 
 const INVALID_LAYOUT: ReplyError = ReplyError::from_static(
@@ -27,7 +28,7 @@ const INVALID_LAYOUT: ReplyError = ReplyError::from_static(
 );
 const NOT_LISTED: ReplyError = ReplyError::from_static(
     "ERR the layout does not list this shard with its name and cluster id; no slot was assigned. A \
-     group that replaces a lost shard does not have that shard's data",
+     group that replaces a lost shard needs `steadfast shard replace`",
 );
 const ALREADY_ASSIGNED: ReplyError = ReplyError::from_static(
     "ERR this shard already belongs to another layout; nothing was changed. `steadfast shard \
@@ -45,30 +46,40 @@ const CANNOT_LEAVE: ReplyError = ReplyError::from_static(
      nothing was changed. Use `steadfast shard remove`",
 );
 const CANNOT_GIVE_UP: ReplyError = ReplyError::from_static(
-    "ERR only a recovered configuration shard that waits for this other shard can give it up; \
-     nothing was changed. Use `steadfast shard remove`",
+    "ERR only the configuration shard can give up a shard, and only another one; nothing was \
+     changed. Use `steadfast shard remove`",
+);
+const CANNOT_REPLACE: ReplyError = ReplyError::from_static(
+    "ERR the layout does not name this group as the latest one of its shard; nothing was changed. Run \
+     `steadfast shard replace` again",
 );
 const REPAIRING: ReplyError = ReplyError::from_static(
     "CLUSTERDOWN this shard was recovered, and serves once every other shard has confirmed its \
      slots; the command was not applied. See `steadfast shard status`",
 );
-const MAY_LACK_SHARDS: ReplyError = ReplyError::from_static(
-    "CLUSTERDOWN this shard was recovered, and may have forgotten other shards; the command was not \
-     applied. Repeat `steadfast shard add` if there are any, and otherwise `steadfast shard create`",
+const DETACHED: ReplyError = ReplyError::from_static(
+    "CLUSTERDOWN this group was recovered, and is not attached to a deployment; the command was not \
+     applied. See `steadfast shard replace`",
+);
+const RETIRED: ReplyError = ReplyError::from_static(
+    "CLUSTERDOWN this group was replaced or given up; the command was not applied. Connect to another \
+     shard, and stop this group's nodes",
 );
 const SLOTS_MOVING: ReplyError = ReplyError::from_static(
     "TRYAGAIN some slots of this shard are moving; the command was not applied. Retry it",
 );
 
-/// Whether a shard can rely on its layout, and otherwise who must confirm it.
+/// Whether a Raft group may act as the shard that its layout names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-pub(crate) enum Confirmation {
+pub enum ShardState {
     /// The shard serves its slots.
-    Confirmed = 0,
+    Serving = 0,
     /// The shard may have forgotten a move, and waits for the layouts of all other shards.
-    AwaitsShards = 1,
-    /// The shard may also have forgotten all other shards, and waits for an operator to list them.
-    AwaitsOperator = 2,
+    Repairing = 1,
+    /// The group was recovered. Until an operator attaches it, it tells other shards nothing.
+    Detached = 2,
+    /// The group was replaced or given up, and acts like a detached one.
+    Retired = 3,
 }
 
 /// The stored form of a [`Layout`].
@@ -83,8 +94,8 @@ pub(crate) struct LayoutRecord {
     /// This shard's position in the map. A later shard may have the same name.
     #[prost(uint32, optional, tag = "4")]
     position: Option<u32>,
-    #[prost(enumeration = "Confirmation", tag = "5")]
-    confirmation: i32,
+    #[prost(enumeration = "ShardState", tag = "5")]
+    state: i32,
     #[prost(message, optional, tag = "6")]
     pub(crate) plan: Option<MovePlan>,
     #[prost(message, optional, tag = "7")]
@@ -109,13 +120,6 @@ pub(crate) struct LayoutRecord {
 }
 
 impl LayoutRecord {
-    /// Changes the confirmation to `to` if it is `from`.
-    fn change_confirmation(&mut self, from: Confirmation, to: Confirmation) {
-        if self.confirmation() == from {
-            self.set_confirmation(to);
-        }
-    }
-
     /// Records that the batches of `shard` up to this number have been used or have ended.
     pub(crate) fn raise_batch_number(&mut self, shard: usize, number: u64) {
         self.batch_numbers.resize(self.map.shards.len(), 0);
@@ -129,17 +133,15 @@ impl LayoutRecord {
         self.batch_numbers.get(batch.source as usize).is_some_and(|last| batch.number <= *last)
     }
 
-    /// Gives the configuration shard the slots of the shards that were declared lost.
-    pub(crate) fn take_lost_slots(&mut self) {
-        let is_lost: Vec<bool> = self.map.shards.iter().map(|shard| shard.is_removed).collect();
-        if let Some(owner) = self.position.filter(|at| *at as usize == CONFIGURATION_SHARD) {
-            self.map.rewrite(|_, mut range| {
-                is_lost[range.owner as usize].then(|| {
-                    (range.owner, range.epoch) = (owner, range.epoch.saturating_add(1));
-                    range
-                })
-            });
-        }
+    /// Gives the configuration shard the slots of the shard at position `lost`.
+    pub(crate) fn take_slots_of(&mut self, lost: u32) {
+        self.map.rewrite(|_, mut range| {
+            (range.owner == lost).then(|| {
+                (range.owner, range.epoch) =
+                    (CONFIGURATION_SHARD as u32, range.epoch.saturating_add(1));
+                range
+            })
+        });
     }
 
     /// Records that the slots of a batch belong to its target.
@@ -161,7 +163,7 @@ pub struct Layout {
 
 impl From<LayoutRecord> for Layout {
     fn from(record: LayoutRecord) -> Self {
-        let position = record.position.filter(|_| record.confirmation() == Confirmation::Confirmed);
+        let position = record.position.filter(|_| record.state() == ShardState::Serving);
         let mut served = position.map(|it| record.map.slots_of(it as usize)).unwrap_or_default();
         let outgoing = record.outgoing.filter(|it| it.phase() != BatchPhase::Aborted);
         let frozen = outgoing.filter(|_| position.is_some()).map_or(0..0, |it| it.slots());
@@ -189,8 +191,8 @@ impl Layout {
             record.plan.iter().map(|it| it.target).chain(record.outgoing.map(|it| it.target));
         let mut positions =
             targets.chain(record.incoming.map(|it| it.source)).chain(record.position);
-        let is_valid = positions.all(|it| (it as usize) < count)
-            && Confirmation::is_valid(record.confirmation);
+        let is_valid =
+            positions.all(|it| (it as usize) < count) && ShardState::is_valid(record.state);
         (is_valid && record.position.is_some() == (count > 0)).then(|| record.into())
     }
 
@@ -222,10 +224,9 @@ impl Layout {
         &self.record.map.shards
     }
 
-    /// The cluster id with which the configuration shard has created the deployment, or `None` until
-    /// this shard has joined one.
+    /// The id of the deployment in hexadecimal, or `None` until this shard has joined one.
     pub fn deployment_id(&self) -> Option<&str> {
-        self.shards().get(CONFIGURATION_SHARD).map(|shard| &*shard.cluster_id)
+        self.record.position.map(|_| &*self.record.map.deployment_id)
     }
 
     /// The position of this shard in [`Self::shards`], or `None` until it has joined a deployment.
@@ -238,9 +239,17 @@ impl Layout {
         self.shards().iter().enumerate().filter(|(_, it)| !it.is_removed).map(|(at, _)| at)
     }
 
-    /// The positions of the shards that this one must be linked to. A removed shard has none.
+    /// The positions of the shards that this one must be linked to. A removed or detached shard has
+    /// none.
     pub fn others(&self) -> impl Iterator<Item = usize> {
-        self.members().filter(|at| Some(*at) != self.local_index() && !self.is_removed())
+        let has_links = !self.is_removed() && !self.is_detached();
+        self.members().filter(move |at| has_links && Some(*at) != self.local_index())
+    }
+
+    /// The position of a shard that was given up, and whose slots have no new owner yet.
+    pub fn lost_owner(&self) -> Option<usize> {
+        let mut owners = self.record.map.ranges().map(|(_, range)| range.owner as usize);
+        owners.find(|owner| self.shards()[*owner].is_lost)
     }
 
     /// Returns whether this shard has left its deployment.
@@ -290,16 +299,19 @@ impl Layout {
         self.frozen.clone()
     }
 
-    /// Returns whether this shard may have forgotten a move. It then serves no slot until every other
-    /// shard has sent its layout.
-    pub const fn needs_repair(&self) -> bool {
-        self.record.confirmation != Confirmation::Confirmed as i32
+    /// Whether this group may act as its shard.
+    pub fn state(&self) -> ShardState {
+        self.record.state()
     }
 
-    /// Returns whether this shard was recovered to a state in which it was the only one. No other
-    /// shard can then confirm its slots, so the repair waits until an operator lists the shards.
-    pub const fn may_lack_shards(&self) -> bool {
-        self.record.confirmation == Confirmation::AwaitsOperator as i32
+    /// Returns whether this group serves no slot, because its layout may be outdated.
+    pub const fn needs_repair(&self) -> bool {
+        self.record.state != ShardState::Serving as i32
+    }
+
+    /// Returns whether this group must not affect any other shard.
+    pub fn is_detached(&self) -> bool {
+        matches!(self.state(), ShardState::Detached | ShardState::Retired)
     }
 
     /// The last move that this shard was asked to make.
@@ -330,7 +342,7 @@ impl Layout {
         ended.max(incoming.map(|it| it.number)).unwrap_or(0)
     }
 
-    /// A hash of the list of shards and of the owner of each slot.
+    /// A hash of the shards, the versions of their addresses, and the owner of each slot.
     pub const fn map_digest(&self) -> u64 {
         self.digest
     }
@@ -370,12 +382,16 @@ impl Layout {
         }
     }
 
-    /// Returns the layout with other addresses for the shard `name`, or `None` if either argument
-    /// is invalid.
-    pub(crate) fn with_nodes(&self, name: &[u8], nodes: &[u8]) -> Option<Self> {
-        let at = self.position_of(name)?;
-        let shard = Shard::parse(name, self.shards()[at].cluster_id.as_bytes(), nodes)?;
-        Some(self.with(|record| record.map.shards[at] = shard))
+    /// Returns the layout with other addresses for this shard, or `None` if they are invalid or the
+    /// shard is not part of a deployment.
+    pub(crate) fn with_nodes(&self, nodes: &str) -> Option<Self> {
+        let at = self.local_index().filter(|_| !self.is_detached() && !self.is_removed())?;
+        let layout = self.with(|record| {
+            let shard = &mut record.map.shards[at];
+            (shard.nodes, shard.nodes_version) =
+                (nodes.into(), shard.nodes_version.saturating_add(1));
+        });
+        Some(layout).filter(|it| it.record.map.is_valid())
     }
 
     /// Returns the position in [`Self::shards`] of the shard `name`, unless it was removed.
@@ -384,7 +400,7 @@ impl Layout {
     }
 
     /// Returns the layout that the arguments of `CLUSTER ASSIGN` describe. `cluster_id` is the id of
-    /// this Raft group. Once slots are assigned, only the addresses can change.
+    /// this Raft group. Once slots are assigned, the command changes nothing.
     ///
     /// # Errors
     /// The layout is invalid or does not list this group, or another layout is in effect.
@@ -395,13 +411,10 @@ impl Layout {
         }
         let has_same_shards = self.members().count() == map.shards.len()
             && self.members().zip(&map.shards).all(|(at, it)| self.shards()[at].is_same(it));
-        if !has_same_shards || self.record.map.is_initial() && self.digest != map.digest() {
+        if !has_same_shards || self.record.map.contradicts(&map) {
             return Err(ALREADY_ASSIGNED);
         }
-        Ok(self.with(|record| {
-            self.members().zip(map.shards).for_each(|(at, shard)| record.map.shards[at] = shard);
-            record.change_confirmation(Confirmation::AwaitsOperator, Confirmation::AwaitsShards);
-        }))
+        Ok(self.clone())
     }
 
     fn join(&self, cluster_id: u128, map: SlotMap) -> Result<Self> {
@@ -421,9 +434,8 @@ impl Layout {
         }
         self.check_not_repairing()?;
         let layout = self.with(|record| {
-            match self.members().find(|at| self.shards()[*at].is_same(&shard)) {
-                Some(at) => record.map.shards[at] = shard,
-                None => record.map.shards.push(shard),
+            if !self.members().any(|at| self.shards()[at].is_same(&shard)) {
+                record.map.shards.push(shard);
             }
         });
         Some(layout).filter(|it| it.record.map.is_valid()).ok_or(CANNOT_ADD)
@@ -439,43 +451,56 @@ impl Layout {
         let is_idle =
             self.served.is_empty() && self.outgoing().is_none() && self.incoming().is_none();
         let at = self.local_index().filter(|at| *at != CONFIGURATION_SHARD && is_idle);
-        Ok(self.without(at.ok_or(CANNOT_LEAVE)?, revision))
+        Ok(self.without(at.ok_or(CANNOT_LEAVE)?, |shard| shard.last_revision = revision))
     }
 
-    /// Returns the layout without the shard `name`, which no longer exists. The repair then gives its
-    /// slots to this shard, without their keys.
+    /// Returns the layout without the shard `name`, which no longer exists. This shard then takes its
+    /// slots, without their keys.
     ///
     /// # Errors
-    /// This is not the configuration shard, it needs no repair, or there is no such other shard.
+    /// This is not the configuration shard, or there is no such other shard.
     pub(crate) fn give_up(&self, name: &[u8]) -> Result<Self> {
-        let is_allowed = self.needs_repair() && self.local_index() == Some(CONFIGURATION_SHARD);
+        let is_allowed =
+            self.local_index() == Some(CONFIGURATION_SHARD) && self.state() != ShardState::Retired;
         let at = self.position_of(name).filter(|at| *at != CONFIGURATION_SHARD && is_allowed);
-        Ok(self.without(at.ok_or(CANNOT_GIVE_UP)?, 0))
+        Ok(self.without(at.ok_or(CANNOT_GIVE_UP)?, |shard| shard.is_lost = true))
     }
 
-    fn without(&self, shard: usize, revision: u64) -> Self {
+    fn without(&self, shard: usize, change: impl FnOnce(&mut Shard)) -> Self {
         self.with(|record| {
             let shard = &mut record.map.shards[shard];
-            (shard.is_removed, shard.nodes, shard.last_revision) = (true, String::new(), revision);
+            (shard.is_removed, shard.nodes) = (true, String::new());
+            change(shard);
         })
     }
 
-    /// Checks that this shard does not wait for a confirmation of its slots.
+    /// Checks that this group may serve its slots.
     ///
     /// # Errors
-    /// It was recovered, and does.
+    /// It was recovered, replaced or given up.
     pub fn check_not_repairing(&self) -> Result<()> {
-        match self.record.confirmation() {
-            Confirmation::Confirmed => Ok(()),
-            Confirmation::AwaitsShards => Err(REPAIRING),
-            Confirmation::AwaitsOperator => Err(MAY_LACK_SHARDS),
+        match self.state() {
+            ShardState::Serving => Ok(()),
+            ShardState::Repairing => Err(REPAIRING),
+            ShardState::Detached => Err(DETACHED),
+            ShardState::Retired => Err(RETIRED),
         }
     }
 
+    /// Returns whether the group that has the layout `other` is not its shard any more, or not yet.
+    fn excludes(&self, other: &Self) -> bool {
+        let entries =
+            other.local_index().and_then(|at| Some((self.shards().get(at)?, &other.shards()[at])));
+        other.is_detached()
+            || entries
+                .is_some_and(|(ours, theirs)| ours.is_lost || ours.generation > theirs.generation)
+    }
+
     /// Returns the layout with what only `other` knows about shards and slots. A new shard joins the
-    /// deployment of `other`. `cluster_id` is the id of this Raft group.
+    /// deployment of `other`. `cluster_id` is the id of this Raft group. Nothing is taken from a group
+    /// that is detached, or that this layout knows to be replaced or given up.
     ///
-    /// This never changes which slots are served. If `other` knows of a move of this shard that this
+    /// This never gives a shard a slot to serve. If `other` knows of a move of this shard that this
     /// layout lacks, the shard has lost a part of its log, and needs a repair.
     ///
     /// # Errors
@@ -484,29 +509,104 @@ impl Layout {
         let (theirs, mut record) = (&other.record.map, self.record.clone());
         let Some(local) = record.position else {
             let layout = self.join(cluster_id, theirs.clone())?;
-            return Some(layout).filter(|it| it.served.is_empty()).ok_or(NOT_LISTED);
+            return Some(layout).filter(Self::is_new_member).ok_or(NOT_LISTED);
         };
-        record.map.merge_shards(theirs).ok_or(ALREADY_ASSIGNED)?;
-        if record.map.shards.len() != self.shards().len() {
-            record.change_confirmation(Confirmation::AwaitsOperator, Confirmation::AwaitsShards);
+        if self.deployment_id() != other.deployment_id() {
+            return Err(ALREADY_ASSIGNED);
         }
+        if self.excludes(other) {
+            return Ok(self.clone());
+        }
+        record.map.merge_shards(theirs).ok_or(ALREADY_ASSIGNED)?;
         let mut needs_repair = self.needs_repair();
         // The target may report a batch before this shard has logged its end.
         let committed = self.outgoing().is_some_and(|it| it.phase() == BatchPhase::Committed);
-        record.map.rewrite(|slot, old| {
-            let (_, new) = theirs.find(slot)?;
-            let is_newer = new.epoch > old.epoch && !(committed && self.frozen.contains(&slot));
-            needs_repair |= is_newer && (old.owner == local || new.owner == local);
-            is_newer.then_some(new)
+        record.map.merge_owners(theirs, |slot, owners| {
+            let is_accepted = !(committed && self.frozen.contains(&slot));
+            needs_repair |= is_accepted && owners.contains(&local);
+            is_accepted
         });
-        // A batch may have been on its way to a shard that was given up. Only a repair takes its slots.
-        let is_lost = |shard: &Shard| shard.is_removed && shard.last_revision == 0;
-        needs_repair |= local as usize == CONFIGURATION_SHARD
-            && record.map.ranges().any(|(_, it)| is_lost(&record.map.shards[it.owner as usize]));
+        let [old, new] = [&self.record, &record].map(|it| &it.map.shards[local as usize]);
+        record.set_state(match self.state() {
+            state @ (ShardState::Detached | ShardState::Retired) => state,
+            _ if new.is_lost || new.generation > old.generation => ShardState::Retired,
+            _ if needs_repair => ShardState::Repairing,
+            state => state,
+        });
         if needs_repair {
-            record.change_confirmation(Confirmation::Confirmed, Confirmation::AwaitsShards);
             record.raise_batch_number(local as usize, other.last_batch_of(local as usize));
         }
         record.map.is_valid().then(|| record.into()).ok_or(ALREADY_ASSIGNED)
+    }
+
+    /// Returns whether this shard has only just been added, so that it needs no repair.
+    fn is_new_member(&self) -> bool {
+        let is_first = self.local_index().is_some_and(|at| self.shards()[at].generation == 0);
+        is_first && self.served.is_empty()
+    }
+
+    /// Combines what `layouts` know about shards and slots, for [`Self::with_groups`].
+    ///
+    /// Returns `None` if there are no layouts, or if their lists of shards contradict each other.
+    pub fn combine(layouts: &[&Self]) -> Option<Self> {
+        let mut record = layouts.first()?.record.clone();
+        for other in layouts {
+            record.map.merge_shards(&other.record.map)?;
+            record.map.merge_owners(&other.record.map, |_, _| true);
+        }
+        record.map.is_valid().then(|| record.into())
+    }
+
+    /// Returns the argument of `CLUSTER REPLACE` that makes `groups` the shards of their names. Their
+    /// generation is at least `now_ms`, and so above those that no layout at hand has heard of.
+    ///
+    /// Returns `None` if there is no shard of such a name, or if a group is another shard too.
+    pub fn with_groups(&self, groups: &[Shard], now_ms: u64) -> Option<Self> {
+        let mut record = self.record.clone();
+        for group in groups {
+            let entry = &mut record.map.shards[self.position_of(group.name.as_bytes())?];
+            *entry = Shard { generation: now_ms.max(entry.generation + 1), ..group.clone() };
+        }
+        record.map.is_valid().then(|| record.into())
+    }
+
+    /// Returns this layout with a deployment id of its own. The same groups get the same id, so that a
+    /// failed command can be repeated.
+    #[must_use]
+    pub fn in_new_deployment(&self) -> Self {
+        let ids: String = self.members().map(|at| &*self.shards()[at].cluster_id).collect();
+        self.with(|record| record.map.deployment_id = format_id(xxh3_128(ids.as_bytes())))
+    }
+
+    /// Returns the layout in which this Raft group, whose id is `cluster_id`, is the shard that
+    /// `replaced` says. It serves after a repair.
+    ///
+    /// # Errors
+    /// `replaced` does not list this group, or this layout knows of a later group.
+    pub(crate) fn attach(&self, cluster_id: u128, replaced: &Self) -> Result<Self> {
+        let theirs = &replaced.record.map;
+        let mut record = match self.record.position {
+            Some(_) => self.record.clone(),
+            None => LayoutRecord {
+                version: UNCONFIRMED_VERSION,
+                ..self.join(cluster_id, theirs.clone())?.record
+            },
+        };
+        record.map.merge_shards(theirs).ok_or(CANNOT_REPLACE)?;
+        record.map.merge_owners(theirs, |_, _| true);
+        let local = record.position.ok_or(CANNOT_REPLACE)? as usize;
+        let entry = &record.map.shards[local];
+        if entry.cluster_id != format_id(cluster_id) || entry.is_removed || !record.map.is_valid() {
+            return Err(CANNOT_REPLACE);
+        }
+        // A group that was replaced may have changed its old definitions meanwhile.
+        if self.state() == ShardState::Retired && !self.shards()[local].is_same(entry) {
+            record.version = UNCONFIRMED_VERSION;
+        }
+        record.map.deployment_id.clone_from(&theirs.deployment_id);
+        if self.is_detached() || record.map != self.record.map {
+            record.set_state(ShardState::Repairing);
+        }
+        Ok(record.into())
     }
 }

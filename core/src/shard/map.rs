@@ -2,7 +2,8 @@
 //!
 //! Maps are merged without a coordinator. Only the configuration shard appends to the list of
 //! shards, so a shard has the same position in every map. Only the shard that receives a slot raises
-//! its epoch, so the highest epoch names the latest owner.
+//! its epoch, so the highest epoch names the latest owner. Likewise, the highest generation names the
+//! Raft group that is a shard now.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -32,7 +33,7 @@ pub struct Shard {
     /// The name that the shard's nodes are started with.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The id of the Raft group that has joined the deployment, as 32 hexadecimal digits.
+    /// The id of the Raft group that is this shard, as 32 hexadecimal digits.
     #[prost(string, tag = "2")]
     pub cluster_id: String,
     /// The last known addresses of the shard's nodes, in a format that only gateways read.
@@ -41,14 +42,23 @@ pub struct Shard {
     /// Whether the shard has left the deployment. Its name is then free.
     #[prost(bool, tag = "4")]
     pub is_removed: bool,
-    /// For a removed shard, a revision that none of its fencing tokens has exceeded. It is 0 if the
-    /// shard was lost and given up.
+    /// For a shard that has left by itself, a revision that none of its fencing tokens has exceeded.
     #[prost(uint64, tag = "5")]
     pub last_revision: u64,
+    /// Rises each time that `steadfast shard replace` names a group for this shard.
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
+    /// Whether the shard was removed without its consent, and may still have slots.
+    #[prost(bool, tag = "7")]
+    pub is_lost: bool,
+    /// Rises each time that this generation records other addresses for itself.
+    #[prost(uint64, tag = "8")]
+    pub nodes_version: u64,
 }
 
 impl Shard {
-    pub(crate) fn parse(name: &[u8], cluster_id: &[u8], nodes: &[u8]) -> Option<Self> {
+    /// Creates the entry of generation 0. Returns `None` if an argument is invalid.
+    pub fn parse(name: &[u8], cluster_id: &[u8], nodes: &[u8]) -> Option<Self> {
         let text = |bytes| core::str::from_utf8(bytes).ok();
         let cluster_id = format_id(u128::from_str_radix(text(cluster_id)?, 16).ok()?);
         let (name, nodes) = (text(name)?.into(), text(nodes)?.into());
@@ -58,14 +68,18 @@ impl Shard {
     fn is_valid(&self) -> bool {
         is_valid_name(&self.name)
             && self.nodes.len() <= NODES_BYTES_MAX
-            && self.cluster_id.len() == 32
-            && self.cluster_id.bytes().all(|byte| byte.is_ascii_hexdigit())
+            && is_valid_id(&self.cluster_id)
+            && (self.is_removed || !self.is_lost)
     }
 
     /// Returns whether both entries describe the same Raft group.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         (&self.name, &self.cluster_id) == (&other.name, &other.cluster_id)
     }
+}
+
+fn is_valid_id(id: &str) -> bool {
+    id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 pub(super) fn format_id(cluster_id: u128) -> String {
@@ -92,6 +106,9 @@ pub(super) struct SlotMap {
     pub(super) shards: Vec<Shard>,
     #[prost(message, repeated, tag = "2")]
     ranges: Vec<SlotRange>,
+    /// 32 hexadecimal digits. Shards with different ids neither connect nor merge their maps.
+    #[prost(string, tag = "3")]
+    pub(super) deployment_id: String,
 }
 
 impl SlotMap {
@@ -106,6 +123,7 @@ impl SlotMap {
             map.shards.push(Shard::parse(name, cluster_id, nodes)?);
             map.ranges.push(SlotRange { end: next_slot, owner, epoch: 0 });
         }
+        map.deployment_id.clone_from(&map.shards[0].cluster_id);
         Some(map).filter(Self::is_valid)
     }
 
@@ -118,6 +136,7 @@ impl SlotMap {
             })
         };
         self.shards.len() <= ENTRIES_MAX
+            && is_valid_id(&self.deployment_id)
             && self.shards.iter().filter(|shard| !shard.is_removed).count() <= SHARDS_MAX
             && self.shards.iter().all(Shard::is_valid)
             && self.shards.iter().enumerate().all(is_unique)
@@ -126,9 +145,11 @@ impl SlotMap {
             && self.ranges.iter().all(|range| (range.owner as usize) < self.shards.len())
     }
 
-    /// Returns whether no slot has moved, and no shard was added or removed.
-    pub(super) fn is_initial(&self) -> bool {
-        self.ranges.len() == self.shards.len()
+    /// Returns whether no slot has moved, no shard was added or removed, and the slots are still not
+    /// those of `assigned`.
+    pub(super) fn contradicts(&self, assigned: &Self) -> bool {
+        self.ranges != assigned.ranges
+            && self.ranges.len() == self.shards.len()
             && self.ranges.iter().all(|it| it.epoch == 0)
             && self.shards.iter().all(|it| !it.is_removed)
     }
@@ -172,23 +193,47 @@ impl SlotMap {
         self.ranges = ranges;
     }
 
-    /// Adds the shards and the removals that only `other` has. Returns `None` if `other` belongs to
-    /// another deployment.
+    /// Adds the shards, the replacements, the addresses and the removals that only `other` has. A removal is final.
+    /// Returns `None` if the two lists contradict each other.
     pub(super) fn merge_shards(&mut self, other: &Self) -> Option<()> {
         for (at, theirs) in other.shards.iter().enumerate() {
-            match self.shards.get_mut(at) {
-                None => self.shards.push(theirs.clone()),
-                Some(ours) if !ours.is_same(theirs) => return None,
-                Some(ours) if theirs.is_removed => ours.clone_from(theirs),
-                Some(_) => {}
+            let Some(ours) = self.shards.get_mut(at) else {
+                self.shards.push(theirs.clone());
+                continue;
+            };
+            if ours.name != theirs.name
+                || ours.generation == theirs.generation && !ours.is_same(theirs)
+            {
+                return None;
+            }
+            let rank = |it: &Shard| (it.is_removed, it.is_lost, it.generation, it.nodes_version);
+            if rank(theirs) > rank(ours) {
+                ours.clone_from(theirs);
             }
         }
         Some(())
     }
 
-    /// Returns a hash of everything but the addresses.
+    /// Gives each slot the owner that `other` names, if its epoch there is higher and `accepts` agrees.
+    /// `accepts` gets the slot, and its old and its new owner.
+    pub(super) fn merge_owners(
+        &mut self,
+        other: &Self,
+        mut accepts: impl FnMut(u16, [u32; 2]) -> bool,
+    ) {
+        self.rewrite(|slot, old| {
+            let (_, new) = other.find(slot)?;
+            (new.epoch > old.epoch && accepts(slot, [old.owner, new.owner])).then_some(new)
+        });
+    }
+
+    /// Returns a hash that changes with everything that a merge can change.
     pub(super) fn digest(&self) -> u64 {
-        let shards = self.shards.iter().map(|shard| u8::from(shard.is_removed));
+        let shards = self.shards.iter().flat_map(|shard| {
+            [shard.is_removed, shard.is_lost].map(u8::from).into_iter().chain(
+                [shard.generation, shard.nodes_version].into_iter().flat_map(u64::to_le_bytes),
+            )
+        });
         let ranges = self.ranges.iter().flat_map(prost::Message::encode_length_delimited_to_vec);
         xxh3_64(&shards.chain(ranges).collect::<Vec<u8>>())
     }

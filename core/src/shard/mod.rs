@@ -13,8 +13,8 @@ mod slots;
 pub mod steps;
 
 pub use crate::base::key_hash::tag_for_slot;
-pub use layout::{CONFIGURATION_SHARD, Layout, UNCONFIRMED_VERSION};
-pub(crate) use layout::{Confirmation, LayoutRecord};
+pub(crate) use layout::LayoutRecord;
+pub use layout::{CONFIGURATION_SHARD, Layout, ShardState, UNCONFIRMED_VERSION};
 pub use map::{SHARDS_MAX, Shard, is_valid_name};
 pub use moves::{Batch, BatchPhase, MovePlan};
 pub use slot_set::SlotSet;
@@ -23,6 +23,13 @@ pub(crate) use slots::{is_pattern_in_slot, only_key};
 
 /// A slot whose keys have more bytes does not move, because each step would take seconds.
 pub const SLOT_BYTES_MAX: u64 = 64 << 20;
+
+/// The revisions of one day. Each shard keeps its revision within half of this of the highest one, so
+/// adding this gives a revision above all fencing tokens of a shard that can no longer be asked.
+pub const REVISION_MARGIN: u64 = 86_400_000 << REVISION_BITS;
+/// Each millisecond of log time provides 2^10 revisions, which is more than a cluster can use in
+/// that time.
+pub(crate) const REVISION_BITS: u32 = 10;
 
 /// The limit on the encoded size of the ACL users of a shard, in bytes. Every change sends a copy
 /// of all users to each shard.

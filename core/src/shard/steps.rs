@@ -33,13 +33,16 @@ pub enum MoveStep {
     /// On a recovered shard: makes its keys agree with the merged layout.
     #[prost(message, tag = "8")]
     Repair(Repair),
+    /// On the configuration shard: serves the slots of a shard that was given up.
+    #[prost(message, tag = "9")]
+    TakeSlots(TakeSlots),
 }
 
 /// The message that holds a [`MoveStep`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StepMessage {
     /// `None` if the step is unknown to this release.
-    #[prost(oneof = "MoveStep", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "MoveStep", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub step: Option<MoveStep>,
 }
 
@@ -94,6 +97,17 @@ pub struct Repair {
     /// The number of the batch that the source of the incoming batch is sending, or 0.
     #[prost(uint64, tag = "2")]
     pub open_number: u64,
+}
+
+/// The arguments of [`MoveStep::TakeSlots`].
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct TakeSlots {
+    /// The lost shard's position in the list of shards.
+    #[prost(uint32, tag = "1")]
+    pub lost: u32,
+    /// A revision that no fencing token of that shard has exceeded.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
 }
 
 /// Why a step has failed. The step has then changed nothing.

@@ -63,8 +63,6 @@ bitflags::bitflags! {
         const ALL_SHARDS = 1 << 47;
         /// Lists or deletes all keys, so a shard does not run it while some of its slots are moving.
         const ALL_SLOTS = 1 << 48;
-        /// Lists all shards of a deployment, and so confirms that a recovered shard has forgotten none.
-        const LISTS_SHARDS = 1 << 57;
         /// Begins a load, which is interrupted when its connection closes.
         const BEGINS_LOAD = 1 << 44;
         /// May define a feed, and so change where a message goes.

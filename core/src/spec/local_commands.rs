@@ -178,9 +178,27 @@ pub const CLUSTER_ADDSHARD: CommandSpec<()> = CommandSpec {
 /// `CLUSTER LEAVE`
 pub const CLUSTER_LEAVE: CommandSpec<()> = CommandSpec {
     name: "CLUSTER|LEAVE",
-    arity: Arity::AtLeast(2),
-    summary: "Removes this shard, which must have no slots, or a lost one that a recovery waits for.",
-    syntax: "[lost-shard]",
+    arity: Arity::Exactly(2),
+    summary: "Removes this shard, which must have no slots, for `steadfast shard`.",
+    syntax: "",
+    ..CLUSTER_ASSIGN
+};
+
+/// `CLUSTER DROPSHARD`
+pub const CLUSTER_DROPSHARD: CommandSpec<()> = CommandSpec {
+    name: "CLUSTER|DROPSHARD",
+    arity: Arity::Exactly(3),
+    summary: "Gives up a lost shard and its keys, for `steadfast shard`.",
+    syntax: "name",
+    ..CLUSTER_ASSIGN
+};
+
+/// `CLUSTER REPLACE`
+pub const CLUSTER_REPLACE: CommandSpec<()> = CommandSpec {
+    name: "CLUSTER|REPLACE",
+    arity: Arity::Exactly(3),
+    summary: "Attaches this Raft group to a deployment as the shard of its name, for `steadfast shard`.",
+    syntax: "layout",
     ..CLUSTER_ASSIGN
 };
 

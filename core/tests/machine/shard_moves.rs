@@ -7,8 +7,10 @@ use steadfast_core::machine::control::{Control, DefinitionsCopy};
 use steadfast_core::machine::{
     ReadContext, SearchOutcome, SearchScope, StepLimits, SteppedSearch, covers_all_slots,
 };
-use steadfast_core::shard::steps::{Abort, Discard, MoveFailure, MoveStep, Repair, Stage};
-use steadfast_core::shard::{Batch, BatchPhase, Layout};
+use steadfast_core::shard::steps::{
+    Abort, Discard, MoveFailure, MoveStep, Repair, Stage, TakeSlots,
+};
+use steadfast_core::shard::{Batch, BatchPhase, Layout, Shard, ShardState};
 
 use crate::two_gateways::{TwoGateways, code, local, served};
 use crate::world::{NODE, Recorded, World};
@@ -130,7 +132,28 @@ fn merge(to: &mut TwoGateways, from: &TwoGateways) -> String {
     to.control(&Control::MergeLayout(layout(from).encode().into())).replies().concat()
 }
 
+/// Attaches a recovered shard with what `others` know, and returns the reply.
+fn replace(shard: &mut TwoGateways, others: &[&TwoGateways]) -> String {
+    let layouts: Vec<_> = others.iter().map(|it| layout(it)).chain([layout(shard)]).collect();
+    let id = format!("{:x}", shard.world.machine.cluster_id());
+    let group = Shard::parse(layout(shard).name().as_bytes(), id.as_bytes(), b"-")
+        .expect("the id is valid");
+    let replaced = Layout::combine(&layouts)
+        .and_then(|it| it.with_groups(&[group], NOW))
+        .expect("the layouts agree");
+    let is_only = replaced.members().count() == 1;
+    let replaced = if is_only { replaced.in_new_deployment() } else { replaced };
+    shard.send_argv(local(99), 0, &[b"CLUSTER", b"REPLACE", &replaced.encode()]).replies().concat()
+}
+
+fn take_slots(shard: &mut TwoGateways, lost: u32) -> String {
+    ask(shard, MoveStep::TakeSlots(TakeSlots { lost, revision: 0 }))
+}
+
 fn repair(shard: &mut TwoGateways, other: &mut TwoGateways) {
+    if layout(shard).is_detached() {
+        assert_eq!([replace(shard, &[]), merge(other, shard)], ["Ok"; 2]);
+    }
     let source = layout(shard).local_index().expect("the shard has joined");
     let number = layout(other).last_batch_of(source).max(shard.world.now);
     assert_eq!(ask(other, MoveStep::Discard(Discard { source: source as u32, number })), "Ok");
@@ -550,26 +573,35 @@ fn shard_joins_without_slots_and_leaves_without_them() {
 }
 
 #[test]
-fn recovered_configuration_shard_can_give_up_a_shard_that_is_gone() {
-    let (mut a, _) = shards();
-    assert!(a.query("CLUSTER LEAVE b").contains("only a recovered configuration shard"));
-    a.recover();
-    assert_eq!([a.query("CLUSTER LEAVE b"), ask(&mut a, REPAIR)], ["Ok"; 2]);
-    assert_eq!([a.query("SET a 1"), a.query("SET b 1")], ["Ok"; 2]);
+fn configuration_shard_serves_its_own_slots_while_it_gives_up_another_shard() {
+    let (mut a, mut b) = shards();
+    assert!(b.query("CLUSTER DROPSHARD a").contains("only the configuration shard"));
+    assert_eq!(
+        [take_slots(&mut a, 1), a.query("CLUSTER DROPSHARD b"), a.query("SET b 1")],
+        ["Ok"; 3]
+    );
+    assert_eq!(code(&a.query("SET a 1")), "-TRYAGAIN");
+    assert_eq!([take_slots(&mut a, 1), a.query("SET a 1"), merge(&mut b, &a)], ["Ok"; 3]);
+    assert!(b.query("SET a 2").contains("replaced or given up"));
 }
 
 #[test]
-fn shard_that_has_given_up_the_others_can_be_recovered_again() {
-    let (mut a, _) = shards();
-    a.recover();
-    assert_eq!(a.query("CLUSTER LEAVE b"), "Ok");
-    a.recover();
-    assert_eq!([a.query("CLUSTER ASSIGN a a 0 16383 -"), ask(&mut a, REPAIR)], ["Ok"; 2]);
-    assert_eq!(a.query("SET a 1"), "Ok");
+fn layout_of_a_detached_or_replaced_group_is_never_merged() {
+    let ((mut a, mut old), (mut stale, mut new)) = (shards(), shards());
+    new.recover();
+    assert_eq!([merge(&mut new, &a), code(&ask(&mut new, REPAIR)).to_owned()], ["Ok", "-TRYAGAIN"]);
+    assert_eq!([replace(&mut new, &[&a]), merge(&mut a, &new)], ["Ok"; 2]);
+    // The old group goes on with a shard that does not know of the new one either.
+    move_slot(&mut stale, &mut old);
+    let before = layout(&a).clone();
+    assert_eq!((&*merge(&mut a, &old), layout(&a)), ("Ok", &before));
+    assert_eq!((&*merge(&mut old, &a), layout(&old).state()), ("Ok", ShardState::Retired));
+    stale.recover();
+    assert_eq!((&*merge(&mut a, &stale), layout(&a)), ("Ok", &before));
 }
 
 #[test]
-fn recovered_only_shard_serves_once_it_knows_whether_there_are_others() {
+fn recovered_only_shard_serves_once_it_is_attached() {
     let [mut a, mut alone, mut forgetful] = [0; 3].map(|_| {
         let mut shard = TwoGateways::of(world::<0xA>);
         assert_eq!(
@@ -585,13 +617,15 @@ fn recovered_only_shard_serves_once_it_knows_whether_there_are_others() {
         shard.recover();
         assert_eq!(code(&ask(shard, REPAIR)), "-TRYAGAIN");
         for line in ["GET b", "FLUSHALL", "CLUSTER ADDSHARD c c -", "ACL DELUSER ann"] {
-            assert!(shard.query(line).contains("may have forgotten other shards"), "{line}");
+            assert!(shard.query(line).contains("not attached to a deployment"), "{line}");
         }
     }
-    assert_eq!([alone.query("CLUSTER ASSIGN a a 0 16383 -"), ask(&mut alone, REPAIR)], ["Ok"; 2]);
+    assert_eq!([replace(&mut alone, &[]), ask(&mut alone, REPAIR)], ["Ok"; 2]);
     assert_eq!(alone.query("GET b"), "old");
+    assert!(merge(&mut b, &alone).contains("another layout"), "it is a new deployment");
 
     move_slot(&mut a, &mut b);
+    assert_eq!(merge(&mut forgetful, &b), "Ok");
     repair(&mut forgetful, &mut b);
     assert_eq!([forgetful.query("GET c"), forgetful.query("KEYS *")], ["Nil", "[]"]);
     assert_eq!(layout(&forgetful).owner_of(SLOT), Some(1));
@@ -624,19 +658,25 @@ fn request_that_was_blocked_before_the_group_became_a_shard_runs_once() {
 }
 
 #[test]
+fn batch_of_a_lost_shard_does_not_block_its_target() {
+    let (mut a, mut b) = shards();
+    assert_eq!([b.query("CLUSTER MOVESLOTS a 9000"), ask(&mut b, FREEZE)], ["Ok"; 2]);
+    let frozen = Frozen::of(&b).expect("a batch is frozen");
+    copy_definitions(&a, &mut b);
+    assert_eq!([frozen.stage(&mut a), a.query("CLUSTER DROPSHARD b")], ["Ok"; 2]);
+    assert_eq!((layout(&a).incoming(), code(&frozen.activate(&mut a))), (None, "-TRYAGAIN"));
+}
+
+#[test]
 fn slots_that_were_on_their_way_to_a_lost_shard_get_an_owner() {
     let (mut a, mut b) = shards();
     assert_eq!([a.query("CLUSTER ADDSHARD c c -"), merge(&mut b, &a)], ["Ok"; 2]);
     assert_eq!([b.query("CLUSTER MOVESLOTS c 9000"), ask(&mut b, FREEZE)], ["Ok"; 2]);
     let frozen = Frozen::of(&b).expect("a batch is frozen");
     frozen.run(&mut b, MoveStep::Commit);
-    a.recover();
-    assert_eq!(a.query("CLUSTER LEAVE c"), "Ok");
-    repair(&mut a, &mut b);
-    assert_eq!(merge(&mut b, &a), "Ok");
+    assert_eq!([a.query("CLUSTER DROPSHARD c"), merge(&mut b, &a)], ["Ok"; 2]);
     frozen.run(&mut b, MoveStep::Finish);
-    repair(&mut a, &mut b);
-    assert_eq!(merge(&mut b, &a), "Ok");
+    assert_eq!([merge(&mut a, &b), take_slots(&mut a, 2), merge(&mut b, &a)], ["Ok"; 3]);
     assert!(layout(&a).serves(9000) && layout(&b).owner_of(9000) == Some(0));
 }
 

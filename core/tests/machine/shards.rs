@@ -70,7 +70,7 @@ fn layout_gives_each_slot_to_one_shard_and_is_assigned_once() {
     assert_eq!(cluster.query("CLUSTER ASSIGN a c1 0 9 - b 2 10 16383 old"), "Ok");
     assert!(cluster.query("CLUSTER ASSIGN a c1 0 10 - b 2 11 16383 -").contains("another layout"));
     assert_eq!(cluster.query("CLUSTER ASSIGN a c1 0 9 - b 2 10 16383 new"), "Ok");
-    assert_eq!(cluster.world.machine.shard().unwrap().shards()[B].nodes, "new");
+    assert_eq!(cluster.world.machine.shard().unwrap().shards()[B].nodes, "old");
 }
 
 #[test]

@@ -7,7 +7,8 @@ use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::shard::NOT_A_SHARD;
 use steadfast_core::spec::local_commands::{
-    CLUSTER_ADDSHARD, CLUSTER_ASSIGN, CLUSTER_LEAVE, CLUSTER_MERGE, CLUSTER_MOVESLOTS,
+    CLUSTER_ADDSHARD, CLUSTER_ASSIGN, CLUSTER_DROPSHARD, CLUSTER_LEAVE, CLUSTER_MERGE,
+    CLUSTER_MOVESLOTS, CLUSTER_REPLACE,
 };
 use steadfast_core::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Flags, categories, flags,
@@ -47,7 +48,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             reply_ok,
         )),
         CLUSTER_ADDSHARD.with_handler(LocalHandler::Logged(change_layout)),
-        CLUSTER_ASSIGN.with_handler(LocalHandler::Logged(change_layout)).with(Flags::LISTS_SHARDS),
+        CLUSTER_ASSIGN.with_handler(LocalHandler::Logged(change_layout)),
         command(
             "CLUSTER|COUNTKEYSINSLOT",
             3,
@@ -55,6 +56,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             "Counts the keys that hash to a slot.",
             count_keys_in_slot,
         ),
+        CLUSTER_DROPSHARD.with_handler(LocalHandler::Logged(change_layout)),
         command(
             "CLUSTER|GETKEYSINSLOT",
             4,
@@ -105,6 +107,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             nodes,
         )
         .with(Flags::NONDETERMINISTIC.union(Flags::DISCOVERY)),
+        CLUSTER_REPLACE.with_handler(LocalHandler::Logged(change_layout)),
         command(
             "CLUSTER|REPLICAS",
             3,

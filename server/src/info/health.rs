@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
+use steadfast_core::shard::ShardState;
 use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::membership::bootstrap::ExclusionReason;
 use steadfast_replication::types::{StateHealth, UNAVAILABLE_AFTER, Unavailability};
 use steadfast_status::{LoadingCause, LoadingReason, NO_QUORUM, NodeStatus, Problem, Severity};
 
-use super::{NodeView, SectionContext, SectionFields, topology};
+use super::{NodeView, SectionContext, SectionFields};
 use crate::shard::LinkProblems;
 
 /// How long a starting node may apply no entry, although it has a leader.
@@ -305,25 +306,24 @@ fn shard_warnings(node: NodeView<'_>) -> Vec<Problem> {
              `steadfast shard add`",
         );
     }
-    if topology::has_forgotten_shard(node) {
-        warn(
-            "shard-recovering",
-            "this shard was recovered, and serves no key because it has forgotten a running shard. \
-             Repeat `steadfast shard add`",
-        );
-    } else if layout.may_lack_shards() {
-        warn(
-            "shard-recovering",
-            "this shard was recovered, and serves no key because it may have forgotten other shards. \
-             Repeat `steadfast shard add` if there are any, and otherwise `steadfast shard create`",
-        );
-    } else if layout.needs_repair() {
-        warn(
-            "shard-recovering",
+    let recovery = match layout.state() {
+        ShardState::Serving => layout.lost_owner().map(|_| {
+            "a shard was given up, and its slots are served again once every other shard knows that. \
+             Start the shards that are down, or give them up too"
+        }),
+        ShardState::Repairing => Some(
             "this shard was recovered, and serves no key until every other shard has confirmed its \
-             slots. Start or recover the shards that are down. If their addresses have changed, \
-             run `steadfast shard create`",
-        );
+             slots. Start, replace or give up the shards that are down",
+        ),
+        ShardState::Detached => Some(
+            "this group was recovered, and serves no key until `steadfast shard replace` attaches it",
+        ),
+        ShardState::Retired => {
+            Some("this group was replaced or given up, and serves no key. Stop its nodes")
+        }
+    };
+    if let Some(message) = recovery {
+        warn("shard-recovering", message);
     }
     let now = node.machine().last_stamp().time.0;
     if let Some(batch) = layout.outgoing().filter(|batch| now > batch.deadline()) {

@@ -127,7 +127,7 @@ pub(crate) fn shards_reply(node: NodeView<'_>, session: &Session) -> Option<Shar
     let layout = machine.shard();
     let name = layout.map(Layout::name).or_else(|| settings.is_on().then_some(&settings.name))?;
     let recorded = layout.iter().flat_map(|it| it.members().map(|at| &it.shards()[at]));
-    let shards = recorded.zip(topology::shards(node, session)).map(|(recorded, shard)| {
+    let shards = recorded.zip(topology::members(node, session)).map(|(recorded, shard)| {
         let nodes = shard.nodes.iter().map(|member| ListedNode {
             id: member.id,
             address: member.address(),
@@ -144,11 +144,9 @@ pub(crate) fn shards_reply(node: NodeView<'_>, session: &Session) -> Option<Shar
             nodes: nodes.collect(),
         }
     });
-    // `steadfast recover` gives a group a new ID, but keeps its layout.
-    let assigned_id = layout.and_then(|it| Some(it.shards()[it.local_index()?].cluster_id.clone()));
     Some(ShardsReply {
         name: name.to_owned(),
-        cluster_id: assigned_id.unwrap_or_else(|| format!("{:032x}", machine.cluster_id())),
+        cluster_id: format!("{:032x}", machine.cluster_id()),
         definitions_digest: format!("{:032x}", machine.shared_definitions().digest()),
         definitions_version: layout.map_or(0, Layout::version),
         encoded_nodes: encode_nodes(&topology::shard_status(node).nodes),

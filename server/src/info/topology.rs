@@ -234,8 +234,16 @@ pub(crate) fn other_shard(node: NodeView<'_>, at: usize, uses_tls: bool) -> Topo
     TopologyShard { cluster_id, term, is_available, slots, nodes, version, linked }
 }
 
-/// Returns the shards of [`Layout::members`]. Until slots are assigned, there is only this one.
+/// Returns the shards that clients may use. A detached group lists only itself, without slots.
 pub(crate) fn shards(node: NodeView<'_>, session: &Session) -> Vec<TopologyShard> {
+    if node.machine().shard().is_some_and(Layout::is_detached) {
+        return vec![TopologyShard { slots: SlotSet::default(), ..local_shard(node, session) }];
+    }
+    members(node, session)
+}
+
+/// Returns the shards of [`Layout::members`]. Until slots are assigned, there is only this one.
+pub(crate) fn members(node: NodeView<'_>, session: &Session) -> Vec<TopologyShard> {
     let layout = node.machine().shard().filter(|layout| !layout.shards().is_empty());
     let Some(layout) = layout else { return vec![local_shard(node, session)] };
     let shard = |at| match layout.local_index() {
@@ -249,12 +257,6 @@ pub(crate) fn shards(node: NodeView<'_>, session: &Session) -> Vec<TopologyShard
 pub(crate) fn open_move(layout: &Layout) -> Option<(&str, SlotSet)> {
     let plan = layout.plan().filter(|plan| plan.is_running)?;
     Some((&layout.shards()[plan.target as usize].name, layout.remaining_slots()))
-}
-
-/// Returns whether this shard was recovered, and knows of no other although one has connected.
-pub(crate) fn has_forgotten_shard(node: NodeView<'_>) -> bool {
-    node.replica.machine().shard().is_some_and(Layout::may_lack_shards)
-        && node.front.links.as_ref().is_some_and(|links| links.has_met_unknown_shard())
 }
 
 fn is_available(node: NodeView<'_>) -> bool {
@@ -279,6 +281,8 @@ pub(crate) fn shard_status(node: NodeView<'_>) -> shard::Status {
         is_available: is_available(node),
         version: node.machine().shard().map_or(0, Layout::version),
         map_digest: node.machine().shard().map_or(0, Layout::map_digest),
+        // Rounded up, so that the status changes only about once a minute.
+        revision_max: node.machine().revision_max() | ((1 << 26) - 1),
         nodes: nodes_for(node, None).into_iter().filter_map(to_status).collect(),
     }
 }

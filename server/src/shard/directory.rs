@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use steadfast_core::shard::{Layout, Shard};
 use steadfast_replication::transport::shard::ShardId;
 
-use super::wire::{NodeStatus, Status};
+use super::wire::{Group, Hello, NodeStatus, Status};
 use crate::config::AnnouncedAddress;
 
 /// Which end of a link this node is.
@@ -22,11 +22,25 @@ pub(super) struct Link {
     pub(super) number: u64,
     /// The position of the other end's shard in the layout.
     pub(super) shard: usize,
+    /// The generations of this node's group and of the other end's, when the link was opened.
+    pub(super) generations: [u64; 2],
     pub(super) direction: Direction,
 }
 
 /// The shard, the node id and the direction of a link.
 type ReportKey = (usize, u64, Direction);
+
+/// What a listener does with a [`Hello`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Admission {
+    /// Serves the dialer, whose shard has this position.
+    Accept(usize),
+    /// The two layouts name different groups, so one of them is outdated.
+    OtherGroup,
+    /// No node of the dialer's group has been reached at, or has reported, its addresses. It may have
+    /// been started from a copy of a directory.
+    OtherAddress,
+}
 
 /// Another shard, as far as this node can tell.
 #[derive(Debug)]
@@ -51,6 +65,7 @@ impl From<&Shard> for ShardView {
 #[derive(Default)]
 pub(super) struct Directory {
     shards: Vec<Shard>,
+    deployment: u128,
     local: Option<usize>,
     others: Vec<usize>,
     /// The last status of each open link, with the link's number.
@@ -62,12 +77,19 @@ pub(super) struct Directory {
 impl Directory {
     /// Adopts the shards of `layout`, and returns whether they have changed.
     pub(super) fn set_layout(&mut self, layout: &Layout) -> bool {
-        let has_changed = self.shards != layout.shards();
+        let deployment = layout.deployment_id().and_then(|id| u128::from_str_radix(id, 16).ok());
+        let has_changed = self.shards != layout.shards()
+            || !layout.others().eq(self.others())
+            || deployment.is_some_and(|id| id != self.deployment);
         if has_changed {
             // Newly recorded addresses replace those that a link has reported.
             self.last_known.retain(|at, _| self.shards.get(*at) == layout.shards().get(*at));
+            self.reports.retain(|(at, ..), _| {
+                let is_same = self.shards[*at].generation == layout.shards()[*at].generation;
+                is_same && layout.others().any(|other| other == *at)
+            });
             (self.shards, self.local) = (layout.shards().to_vec(), layout.local_index());
-            self.others = layout.others().collect();
+            (self.others, self.deployment) = (layout.others().collect(), deployment.unwrap_or(0));
         }
         has_changed
     }
@@ -76,10 +98,55 @@ impl Directory {
         &self.shards[shard].name
     }
 
-    /// The id of the first shard's group identifies the deployment.
     pub(super) fn id_of(&self, shard: usize) -> ShardId {
-        let deployment = u128::from_str_radix(&self.shards[0].cluster_id, 16);
-        ShardId::new(deployment.expect("a layout has valid ids"), self.name_of(shard))
+        ShardId::new(self.deployment, self.name_of(shard))
+    }
+
+    pub(super) fn group_of(&self, shard: usize) -> Group {
+        let Shard { cluster_id, generation, .. } = &self.shards[shard];
+        Group { cluster_id: cluster_id.clone(), generation: *generation }
+    }
+
+    pub(super) fn local_group(&self) -> Option<Group> {
+        self.local.map(|shard| self.group_of(shard))
+    }
+
+    /// Decides about a dialer that has proven to be a node of the shard `peer`.
+    pub(super) fn admit(&self, peer: ShardId, hello: &Hello) -> Admission {
+        let is_dialer = |at: &usize| self.id_of(*at) == peer && self.group_of(*at) == hello.from;
+        let is_expected = self.local_group().as_ref() == Some(&hello.to);
+        match self.others().find(is_dialer) {
+            Some(shard) if !self.knows_node(shard, &hello.node) => Admission::OtherAddress,
+            Some(shard) if is_expected => Admission::Accept(shard),
+            _ => Admission::OtherGroup,
+        }
+    }
+
+    fn knows_node(&self, shard: usize, node: &NodeStatus) -> bool {
+        let statuses = self.reports_of(shard).map(|(_, status)| status);
+        let reported = statuses.chain(self.last_known.get(&shard)).flat_map(|it| &it.nodes);
+        let recorded = decode_nodes(&self.shards[shard].nodes);
+        reported.chain(&recorded).filter(|it| it.id == node.id).any(|it| {
+            // A member that had not started yet was recorded without its addresses.
+            it.host == node.host && (it.announced == node.announced || cluster_port(it).is_none())
+        })
+    }
+
+    /// Remembers the addresses in the status of a node that has refused a link.
+    pub(super) fn record_unlinked(&mut self, shard: usize, status: Status) {
+        if status.cluster_id == self.shards[shard].cluster_id {
+            self.last_known.insert(shard, status);
+        }
+    }
+
+    /// Returns whether the other end of `link` is still a shard that this one must be linked to.
+    pub(super) fn is_wanted(&self, link: Link) -> bool {
+        self.others.contains(&link.shard) && self.generations(link.shard) == link.generations
+    }
+
+    /// Returns the generations of this node's group and of `shard`.
+    pub(super) fn generations(&self, shard: usize) -> [u64; 2] {
+        [self.local.unwrap_or(shard), shard].map(|at| self.shards[at].generation)
     }
 
     pub(super) fn local_id(&self) -> Option<ShardId> {
@@ -89,11 +156,6 @@ impl Directory {
     /// Returns the positions of the other shards in the layout.
     pub(super) fn others(&self) -> impl Iterator<Item = usize> {
         self.others.iter().copied()
-    }
-
-    /// Returns whether this node's shard has left the deployment.
-    pub(super) fn is_removed(&self) -> bool {
-        self.local.is_some_and(|shard| self.shards[shard].is_removed)
     }
 
     pub(super) fn link_count(&self) -> usize {
@@ -168,12 +230,15 @@ impl Directory {
         let Some(recorded) = self.shards.get(shard) else { return Vec::new() };
         let mut nodes = self.view(shard, recorded).status.nodes;
         nodes.sort_by_key(|node| !node.is_up);
-        let address = |node: NodeStatus| {
-            let port = AnnouncedAddress::parse(&node.announced)?.cluster_port;
-            (port > 0).then_some((node.host, port))
-        };
-        nodes.into_iter().filter_map(address).collect()
+        nodes
+            .into_iter()
+            .filter_map(|node| cluster_port(&node).map(|port| (node.host, port)))
+            .collect()
     }
+}
+
+fn cluster_port(node: &NodeStatus) -> Option<u16> {
+    AnnouncedAddress::parse(&node.announced).map(|it| it.cluster_port).filter(|port| *port > 0)
 }
 
 /// Returns the addresses of a shard's members in the form that the layout stores: `id=host=announced`
@@ -210,7 +275,7 @@ mod tests {
     }
 
     fn link(number: u64) -> Link {
-        Link { number, shard: 1, direction: Direction::Accepted }
+        Link { number, shard: 1, generations: [0; 2], direction: Direction::Accepted }
     }
 
     #[test]

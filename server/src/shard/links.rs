@@ -22,10 +22,12 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::connection::{
     self, INPUT_BYTES_MAX, SILENCE_MAX, SMALL_FRAME_BYTES, unexpected_frame, within,
 };
-use super::directory::{Direction, Directory, Link, ShardView};
+use super::directory::{Admission, Direction, Directory, Link, ShardView};
 use super::outbox::Outbox;
 use super::problems::{Faults, LinkProblems};
-use super::wire::{Body, CHUNK_BYTES, Command, Published, Request, RequestFrame, Response, Status};
+use super::wire::{
+    Body, CHUNK_BYTES, Command, Hello, Published, Refusal, Request, RequestFrame, Response, Status,
+};
 use crate::config::{ShardSettings, address};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,6 +53,10 @@ type IdleConnection = (Target, Instant, Box<dyn Stream>);
 pub(crate) trait Receiver: Clone + 'static {
     /// Returns this node's estimate of log time.
     fn log_time(&self) -> UnixMillis;
+    /// Returns the layout for other shards. It is empty if this node must not affect them.
+    fn layout(&self) -> Bytes;
+    /// Logs what only this layout of another shard knows, if anything.
+    async fn merge(&self, layout: Bytes);
     /// Delivers a published message to this node's subscribers.
     fn deliver(&self, channel: &[u8], payload: &[u8]);
     /// Runs this shard's part of a search, and writes the reply to `output`.
@@ -84,7 +90,6 @@ pub(crate) struct Links {
     /// Notified when the outbox has removed a link.
     overflowed: Notify,
     overflow_count: Cell<u64>,
-    has_met_unknown_shard: Cell<bool>,
     faults: RefCell<Faults>,
     input: Semaphore,
     copies: Semaphore,
@@ -118,7 +123,6 @@ impl Links {
             has_output: Notify::new(),
             overflowed: Notify::new(),
             overflow_count: Cell::new(0),
-            has_met_unknown_shard: Cell::new(false),
             faults: RefCell::default(),
             input: Semaphore::new(INPUT_BYTES_MAX),
             copies: Semaphore::new(COPIES_MAX),
@@ -136,7 +140,11 @@ impl Links {
             self.status.replace(Rc::new(status));
             self.has_output.notify_waiters();
         }
-        if self.directory.borrow_mut().set_layout(layout) || is_new {
+        let has_changed = self.directory.borrow_mut().set_layout(layout);
+        if has_changed {
+            self.idle.take(); // they may lead to a group that was replaced
+        }
+        if has_changed || is_new {
             self.changed.notify_waiters();
         }
         self.faults.borrow_mut().update(&self.directory.borrow(), layout.version());
@@ -150,11 +158,6 @@ impl Links {
     /// Returns how many links were closed because too many published messages were waiting.
     pub(crate) const fn overflow_count(&self) -> u64 {
         self.overflow_count.get()
-    }
-
-    /// Returns whether a shard that the layout did not list has ever connected to this process.
-    pub(crate) const fn has_met_unknown_shard(&self) -> bool {
-        self.has_met_unknown_shard.get()
     }
 
     /// Waits until `find` returns a value. It is called again after every change of a status.
@@ -172,6 +175,11 @@ impl Links {
         self.directory.borrow().view(shard, recorded)
     }
 
+    /// Returns the status that this node sends.
+    pub(crate) fn own_status(&self) -> Status {
+        Status::clone(&self.status.borrow())
+    }
+
     /// Returns the highest version of the definitions on any linked node of another shard.
     pub(crate) fn version_of(&self, shard: usize) -> Option<u64> {
         self.directory.borrow().version_of(shard)
@@ -180,6 +188,11 @@ impl Links {
     /// Returns the digest of the slot map of another shard, if a node of it is linked.
     pub(crate) fn map_digest_of(&self, shard: usize) -> Option<u64> {
         self.directory.borrow().best_report(shard).map(|status| status.map_digest)
+    }
+
+    /// Returns a revision that no fencing token of another shard has exceeded, if a node of it is linked.
+    pub(crate) fn revision_max_of(&self, shard: usize) -> Option<u64> {
+        self.directory.borrow().best_report(shard).map(|status| status.revision_max)
     }
 
     /// Makes [`Self::wait_for`] check its condition, because this node's state has changed.
@@ -273,7 +286,8 @@ impl Links {
                 return Some(stream);
             }
         }
-        within(CONNECT_TIMEOUT, self.connect(target)).await.ok()
+        let (stream, refusal) = within(CONNECT_TIMEOUT, self.connect(target)).await.ok()?;
+        refusal.is_none().then_some(stream)
     }
 
     /// Listens on `port` at the first address of `host` that can be bound. A name that does not
@@ -338,8 +352,13 @@ impl Links {
     async fn dial(self: Rc<Self>, target: Target, receiver: impl Receiver) {
         let (&(shard, (ref host, port)), mut pause) = (&target, REDIAL_PAUSES[0]);
         loop {
+            let generations = self.directory.borrow().generations(shard);
             let error = match self.connect(&target).await {
-                Ok(stream) => {
+                _ if generations != self.directory.borrow().generations(shard) => continue,
+                Ok((stream, Some(refusal))) => {
+                    self.handle_refusal(shard, stream, refusal, &receiver).await
+                }
+                Ok((stream, None)) => {
                     pause = REDIAL_PAUSES[0];
                     let link = self.open_link(shard, Direction::Dialled);
                     self.outbox.borrow_mut().add_link(link.1.number);
@@ -349,7 +368,7 @@ impl Links {
             };
             let line = format!(
                 "no link to shard {} at {}: {error}. Messages that are published meanwhile do not \
-                 reach that node. If all addresses of that shard have changed, run `steadfast shard create` again",
+                 reach that node. If all addresses of that shard have changed, run `steadfast shard replace`",
                 self.directory.borrow().name_of(shard),
                 address(host, port)
             );
@@ -361,16 +380,51 @@ impl Links {
         }
     }
 
-    async fn connect(&self, target: &Target) -> io::Result<Box<dyn Stream>> {
+    /// Opens a connection, and returns it with the refusal of the other end, if any.
+    async fn connect(&self, target: &Target) -> io::Result<(Box<dyn Stream>, Option<Refusal>)> {
         let &(shard, (ref host, port)) = target;
-        let (from, to) = {
-            let directory = self.directory.borrow();
-            (directory.local_id().expect("a layout lists its shard"), directory.id_of(shard))
+        let (from, to, hello) = {
+            let (directory, status) = (self.directory.borrow(), self.status.borrow());
+            let local = directory.local_id().zip(directory.local_group());
+            let (id, from) = local
+                .filter(|_| directory.others().any(|it| it == shard))
+                .ok_or(io::ErrorKind::NotFound)?;
+            let node = status.nodes.iter().find(|it| it.id == status.node).cloned();
+            let hello =
+                Hello { from, to: directory.group_of(shard), node: node.unwrap_or_default() };
+            (id, directory.id_of(shard), hello)
         };
         let new = || Rc::new(Dialer::new(Rc::clone(&self.net), host.clone(), port));
         let dialer = Rc::clone(self.dialers.borrow_mut().entry(target.clone()).or_insert_with(new));
         let opened = dialer.open(async |stream| self.auth.dial(stream, from, to).await);
-        Ok(Box::pin(opened).await?.stream)
+        let mut stream = Box::pin(opened).await?.stream;
+        connection::write(&mut stream, Some(Body::Hello(hello))).await?;
+        match within(CONNECT_TIMEOUT, connection::read(&mut stream, &self.input)).await? {
+            None => Ok((stream, None)),
+            Some(Body::Refusal(refusal)) => Ok((stream, Some(refusal))),
+            Some(_) => Err(unexpected_frame()),
+        }
+    }
+
+    /// Exchanges what may let the next attempt succeed. Returns the reason of the refusal.
+    async fn handle_refusal(
+        &self,
+        shard: usize,
+        mut stream: Box<dyn Stream>,
+        Refusal { layout, status }: Refusal,
+        receiver: &impl Receiver,
+    ) -> io::Error {
+        let reason = if let Some(status) = status {
+            self.directory.borrow_mut().record_unlinked(shard, status);
+            self.changed.notify_waiters();
+            "it knows this shard at other addresses, so this node may be a copy"
+        } else {
+            let own = Refusal { layout: receiver.layout(), status: None };
+            drop(connection::write(&mut stream, Some(Body::Refusal(own))).await);
+            "it is detached, or one of the two shards has an outdated layout"
+        };
+        receiver.merge(layout).await;
+        io::Error::new(io::ErrorKind::PermissionDenied, reason)
     }
 
     async fn accept(
@@ -379,21 +433,22 @@ impl Links {
         keep_open: KeepOpen,
         receiver: impl Receiver,
     ) -> io::Result<()> {
-        let (mut accepted, local) = (receiver.log_time(), self.directory.borrow().local_id());
+        let local = self.directory.borrow().local_id();
         let peer = self.auth.accept(&mut stream, local).await?;
-        if self.directory.borrow().is_removed() {
-            return self.send_last_layout(stream, receiver).await;
-        }
-        let shard = {
-            let directory = self.directory.borrow();
-            directory.others().find(|shard| directory.id_of(*shard) == peer)
-        };
-        self.has_met_unknown_shard.update(|has_met| has_met || shard.is_none());
-        let link =
-            self.open_link(shard.ok_or(io::ErrorKind::PermissionDenied)?, Direction::Accepted);
         keep_open.set(true);
+        let Some(Body::Hello(hello)) = connection::read(&mut stream, &self.input).await? else {
+            return Err(unexpected_frame());
+        };
+        let admission = self.directory.borrow().admit(peer, &hello);
+        let Admission::Accept(shard) = admission else {
+            return self.refuse(stream, admission, &receiver).await;
+        };
+        let (link, mut accepted) =
+            (self.open_link(shard, Direction::Accepted), receiver.log_time());
+        connection::write(&mut stream, None).await?;
         loop {
             let request = match connection::read(&mut stream, &self.input).await? {
+                _ if !self.directory.borrow().is_wanted(link.1) => return Ok(()),
                 Some(Body::Status(status)) => {
                     return Err(self.serve(stream, link, Some(status), &receiver).await);
                 }
@@ -402,6 +457,24 @@ impl Links {
             };
             accepted = self.answer(&mut stream, request, accepted, &receiver).await?;
         }
+    }
+
+    /// Tells a dialer what this node knows. Takes nothing from one that may be a copy.
+    async fn refuse(
+        &self,
+        mut stream: Box<dyn Stream>,
+        reason: Admission,
+        receiver: &impl Receiver,
+    ) -> io::Result<()> {
+        let status = (reason == Admission::OtherAddress).then(|| self.own_status());
+        let refusal = Refusal { layout: receiver.layout(), status };
+        connection::write(&mut stream, Some(Body::Refusal(refusal))).await?;
+        if reason == Admission::OtherGroup
+            && let Some(Body::Refusal(theirs)) = connection::read(&mut stream, &self.input).await?
+        {
+            receiver.merge(theirs.layout).await;
+        }
+        Ok(())
     }
 
     /// Answers a request that was sent after log time `accepted`. Returns such a time for the next
@@ -426,25 +499,10 @@ impl Links {
         connection::write(stream, Some(Body::Response(response))).await.map(|()| answered)
     }
 
-    /// Answers only a request for the layout. A recovered shard may have forgotten that this shard was
-    /// removed, and would wait for it forever.
-    async fn send_last_layout(
-        &self,
-        mut stream: Box<dyn Stream>,
-        receiver: impl Receiver,
-    ) -> io::Result<()> {
-        let frame = connection::read(&mut stream, &self.input).await?;
-        let Some(Body::Request(RequestFrame { kind: Some(request @ Request::Layout(())) })) = frame
-        else {
-            return Err(io::ErrorKind::PermissionDenied.into());
-        };
-        let response = receiver.respond(request, receiver.log_time()).await;
-        connection::write(&mut stream, response.map(Body::Response)).await
-    }
-
     fn open_link(&self, shard: usize, direction: Direction) -> OpenLink<'_> {
         let number = self.next_link.replace(self.next_link.get() + 1);
-        OpenLink(self, Link { number, shard, direction })
+        let generations = self.directory.borrow().generations(shard);
+        OpenLink(self, Link { number, shard, generations, direction })
     }
 
     /// Serves a link until it fails. `first` is the other end's status, if it has been read.
@@ -510,6 +568,9 @@ impl Links {
     ) -> io::Result<Infallible> {
         let (mut next, mut node) = (first.map(Body::Status), None);
         loop {
+            if !self.directory.borrow().is_wanted(link) {
+                return Err(io::Error::other("one of the two groups was replaced or removed"));
+            }
             if node.is_some_and(|node| !self.directory.borrow().is_current(link, node)) {
                 return Err(io::Error::other("a later link has replaced this one"));
             }
@@ -520,7 +581,7 @@ impl Links {
                     self.changed.notify_waiters();
                 }
                 Some(Body::Published(it)) => receiver.deliver(&it.channel, &it.payload),
-                Some(Body::Request(_) | Body::Response(_)) => return Err(unexpected_frame()),
+                Some(_) => return Err(unexpected_frame()),
                 None => {}
             }
             coop::consume_budget().await; // buffered frames must not keep the clients waiting

@@ -5,6 +5,9 @@
 //! (`directory.rs`). The dialer also sends the messages that its clients publish (`outbox.rs`). A
 //! [`Request`] has a connection to itself, so that a large or slow one delays nothing else.
 //!
+//! Both ends must agree on which Raft groups they are, and the dialer must be at a known address.
+//! Otherwise they only exchange their layouts.
+//!
 //! Nothing here is replicated, and no link can give a shard a slot. The event loop decides what to
 //! send, and implements [`Receiver`] for what arrives (`event_loop/shard.rs`).
 

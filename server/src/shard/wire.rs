@@ -18,13 +18,13 @@ const _: () = assert!(2 * USERS_BYTES_MAX <= FRAME_BYTES_MAX);
 /// One frame of a connection. A frame without a body is a heartbeat.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Frame {
-    #[prost(oneof = "Body", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5, 6")]
     pub(super) body: Option<Body>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(super) enum Body {
-    /// The first frame of a link. It is sent again whenever it changes.
+    /// The first frame of a link after the handshake. It is sent again whenever it changes.
     #[prost(message, tag = "1")]
     Status(Status),
     #[prost(message, tag = "2")]
@@ -34,6 +34,44 @@ pub(super) enum Body {
     Request(RequestFrame),
     #[prost(message, tag = "4")]
     Response(Response),
+    /// Begins each connection. The listener accepts it with a heartbeat.
+    #[prost(message, tag = "5")]
+    Hello(Hello),
+    /// Refuses a [`Hello`]. The dialer may answer with its own, and the connection ends.
+    #[prost(message, tag = "6")]
+    Refusal(Refusal),
+}
+
+/// The Raft group that is a shard, according to one layout.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Group {
+    #[prost(string, tag = "1")]
+    pub(super) cluster_id: String,
+    #[prost(uint64, tag = "2")]
+    pub(super) generation: u64,
+}
+
+/// Says who has dialled, and whom it expects.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Hello {
+    #[prost(message, required, tag = "1")]
+    pub(super) from: Group,
+    #[prost(message, required, tag = "2")]
+    pub(super) to: Group,
+    /// The dialer's own addresses.
+    #[prost(message, required, tag = "3")]
+    pub(super) node: NodeStatus,
+}
+
+/// What a node tells one with which it has no link, because one of them may be outdated.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Refusal {
+    /// The sender's layout. It is empty if the sender is detached.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) layout: Bytes,
+    /// The listener's status, if it does not know the dialer's addresses.
+    #[prost(message, optional, tag = "2")]
+    pub(super) status: Option<Status>,
 }
 
 /// A shard, as one of its nodes sees it.
@@ -59,6 +97,9 @@ pub(crate) struct Status {
     /// The digest of the slot map that the node has applied.
     #[prost(fixed64, tag = "7")]
     pub(crate) map_digest: u64,
+    /// A revision that no fencing token of the shard has exceeded.
+    #[prost(uint64, tag = "8")]
+    pub(crate) revision_max: u64,
 }
 
 /// A member of a shard.

@@ -9,7 +9,7 @@ use crate::assessment::Health;
 pub struct ShardsReply {
     /// The name of the node's shard.
     pub name: String,
-    /// The ID under which the shard has, or will get, its slots, in hexadecimal.
+    /// The ID of the node's Raft group, in hexadecimal.
     pub cluster_id: String,
     /// A digest of the users, settings, queue rules and indexes, in hexadecimal.
     pub definitions_digest: String,

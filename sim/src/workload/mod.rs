@@ -22,7 +22,7 @@ mod locks;
 mod messages;
 pub mod moves;
 mod once;
-mod operator;
+pub(crate) mod operator;
 mod oversized;
 mod queues;
 mod random;

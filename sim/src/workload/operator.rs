@@ -91,7 +91,7 @@ async fn try_change_on_node(change: PlannedMemberChange, node: u64) -> bool {
 }
 
 /// Sends one command to a node on a new connection, and returns the reply, if any.
-pub(super) async fn query(node: u64, args: &Argv) -> Option<Value> {
+pub(crate) async fn query(node: u64, args: &Argv) -> Option<Value> {
     let mut request = Vec::new();
     encode_command(&mut request, args);
     let exchange = async {

@@ -1,6 +1,6 @@
 //! Recovers shards of a finished run, in a second world. That world starts as if all nodes had been
 //! killed at one moment of the run. Some shards have lost their disks, and are rebuilt from an earlier
-//! state with the code of `steadfast recover`. They may have forgotten any number of moves.
+//! state with the code of `steadfast recover`, and attached again. They may have forgotten any number of moves.
 //!
 //! * `one-owner` holds throughout, and in the end every slot is served.
 //! * `fence`: a recovered shard serves only with a revision above all that it has used.
@@ -14,9 +14,11 @@ use std::time::Duration;
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::machine::StateMachine;
+use steadfast_core::shard::{Layout, Shard};
 use steadfast_replication::membership::Member;
 use steadfast_replication::storage::{LogConfig, create};
 use steadfast_server::config::Config;
+use steadfast_status::ShardsReply;
 use tokio::time::sleep;
 
 use super::World;
@@ -27,11 +29,12 @@ use crate::base::{Violation, panics};
 use crate::check::observer::{LogRecord, Observations};
 use crate::check::shard::{Documents, check_moves_ended};
 use crate::client::{Client, Recorder};
-use crate::history::value::Value;
+use crate::history::value::{Value, argv};
 use crate::plan::{ClockPlan, Plan};
 use crate::ports::clock::EPOCH_MS;
 use crate::ports::disk::{RestoreMode, SharedDiskImage};
 use crate::ports::net::PEER_PORT;
+use crate::workload::operator::query;
 use crate::workload::shard::search_request;
 
 /// The time between the outage and the start of the second world.
@@ -94,7 +97,11 @@ pub(super) fn check(run: &FinishedRun<'_>, outage: &Outage) -> Vec<Violation> {
 
     let reply = Rc::default();
     let searches = keep_searching(recorder.clone(), Rc::clone(&reply));
-    world.sim.client(CLIENTS, searches);
+    let replacement = replace_shards(plan.clone());
+    world.sim.client(CLIENTS, async {
+        replacement.await;
+        searches.await
+    });
     let documents = Documents::of(&run.history.operations);
     let mut violations = world.drive_recovery(&shards, || {
         let since = |key: &[u8]| kept_until(&shards, slot_of(key), outage.at);
@@ -206,6 +213,36 @@ fn write_directory(machine: &mut StateMachine) -> SharedDiskImage {
     let created = create(Arc::new(image.mount()), config, storage_id, end, &mut chunks);
     runtime.expect("the runtime starts").block_on(created).expect("the disk has no faults");
     image
+}
+
+/// Attaches the recovered shards as `steadfast shard replace` does.
+async fn replace_shards(plan: Plan) {
+    let (layout, mut replies) = (plan.layout(), Vec::new());
+    for shard in layout.shards() {
+        let node = *layout.nodes(shard).start();
+        // The read waits until the node has applied its log.
+        while !matches!(query(node, &argv([b"DBSIZE"])).await, Some(Value::Int(_))) {
+            sleep(SEARCH_INTERVAL).await;
+        }
+        let reply = query(node, &argv([b"INSPECT", b"SHARDS"])).await;
+        let reply =
+            reply.and_then(|it| ShardsReply::from_json(it.bytes())).expect("the node serves");
+        replies.push((recovered_to(&plan, shard).map(|_| node), reply));
+    }
+    let layouts = replies.iter().filter_map(|(_, it)| Layout::decode(it.encoded_layout.as_ref()?));
+    let layouts: Vec<_> = layouts.filter(|layout| layout.deployment_id().is_some()).collect();
+    let recovered = || replies.iter().filter_map(|(node, reply)| Some(((*node)?, reply)));
+    let groups = recovered().filter_map(|(_, it)| {
+        Shard::parse(it.name.as_bytes(), it.cluster_id.as_bytes(), it.encoded_nodes.as_bytes())
+    });
+    let known = Layout::combine(&layouts.iter().collect::<Vec<_>>());
+    let replaced = known.and_then(|it| it.with_groups(&groups.collect::<Vec<_>>(), EPOCH_MS));
+    let command = argv([b"CLUSTER", b"REPLACE", &replaced.expect("the layouts agree").encode()]);
+    for (node, _) in recovered() {
+        while query(node, &command).await != Some(Value::ok()) {
+            sleep(SEARCH_INTERVAL).await;
+        }
+    }
 }
 
 /// Stores the reply to each successful search in `latest`.

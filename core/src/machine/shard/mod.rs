@@ -11,26 +11,27 @@ mod moves;
 
 use alloc::vec::Vec;
 
-pub(super) use moves::begin_repair;
+pub(super) use moves::detach;
 
 use super::Sink;
 use super::calls::calls_of;
-use super::control::{Control, DefinitionsCopy, Settle, ShardNodes};
+use super::control::{Control, DefinitionsCopy, Settle};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::key_hash::slot_of;
 use crate::commands::{TABLE, resolve};
 use crate::entry::{Request, RequestBody};
 use crate::shard::{
-    CONFIGURATION_SHARD, INDEXES_BYTES_MAX, Layout, Rejection, Shard, USERS_BYTES_MAX,
-    is_pattern_in_slot, is_valid_name, merge_slots, slot_of_command,
+    CONFIGURATION_SHARD, INDEXES_BYTES_MAX, Layout, Rejection, Shard, ShardState,
+    UNCONFIRMED_VERSION, USERS_BYTES_MAX, is_pattern_in_slot, is_valid_name, merge_slots,
+    slot_of_command,
 };
 use crate::spec::{CommandSpec, Flags};
 use crate::state::State;
 use crate::state::tables::TableId;
 use crate::state::tables::indexes::{alias_definitions, index_definitions};
 use crate::state::tables::queue_rules::all_queue_rules;
-use crate::state::tables::shards::{install_definitions, put_layout, raise_version};
+use crate::state::tables::shards::{change_layout, install_definitions, put_layout, raise_version};
 use crate::txn::Handler;
 
 /// The error for a command that only a shard can run.
@@ -132,12 +133,12 @@ fn admit_other_command(
 /// changes its own definitions.
 ///
 /// # Errors
-/// Another shard is the configuration shard, or may have newer definitions that this one has forgotten.
+/// Another shard is the configuration shard, or this group is detached.
 #[cold]
 pub(super) fn begin_change(state: &mut State) -> Result<()> {
     let Some(layout) = state.shard() else { return Ok(()) };
     match layout.local_index() {
-        _ if layout.may_lack_shards() => layout.check_not_repairing(),
+        _ if layout.is_detached() => layout.check_not_repairing(),
         Some(CONFIGURATION_SHARD) => {
             raise_version(state);
             Ok(())
@@ -145,6 +146,18 @@ pub(super) fn begin_change(state: &mut State) -> Result<()> {
         Some(_) if !is_injected(Canary::DefinitionsChangedLocally) => Err(NOT_CONFIGURATION_SHARD),
         _ => Ok(()),
     }
+}
+
+/// Like [`begin_change`], for the flags of a starting node. A detached group accepts them, because an
+/// operator may need the new password to attach it. They must not spread, because they have changed only
+/// compared with an old state.
+pub(super) fn begin_change_of_flags(state: &mut State) -> Result<()> {
+    if !state.shard().is_some_and(Layout::is_detached) {
+        return begin_change(state);
+    }
+    // A shard that still has the unchanged definitions must replace these.
+    change_layout(state, |it| it.version = it.version.saturating_sub(1).max(UNCONFIRMED_VERSION));
+    Ok(())
 }
 
 /// Applies [`Control::NameShard`].
@@ -160,10 +173,8 @@ pub(super) fn name(state: &mut State, name: &str) -> Result<()> {
 }
 
 /// Applies [`Control::SetShardNodes`].
-pub(super) fn set_nodes(state: &mut State, ShardNodes { name, nodes }: &ShardNodes) -> Result<()> {
-    update_layout(state, |layout, _| {
-        layout.with_nodes(name.as_bytes(), nodes.as_bytes()).ok_or(ReplyError::SYNTAX)
-    })
+pub(super) fn set_nodes(state: &mut State, nodes: &str) -> Result<()> {
+    update_layout(state, |layout, _| layout.with_nodes(nodes).ok_or(ReplyError::SYNTAX))
 }
 
 /// Applies [`Control::InstallDefinitions`].
@@ -196,11 +207,7 @@ pub(super) fn assign(state: &mut State, shards: &[&[u8]]) -> Result<()> {
         }
         (None, _) => return Err(NOT_A_SHARD),
     };
-    let is_confirmed_alone = state.shard().is_some_and(Layout::may_lack_shards);
     store_layout(state, &layout);
-    if is_confirmed_alone {
-        raise_version(state); // shards that are added later then fetch a copy
-    }
     Ok(())
 }
 
@@ -212,21 +219,32 @@ pub(super) fn add(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
     })
 }
 
-/// Implements `CLUSTER LEAVE [lost-shard]`.
-pub(super) fn leave(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
-    update_layout(state, |layout, state| match arguments {
-        [] => layout.leave(state.revision_max()),
-        [lost] => layout.give_up(lost),
-        _ => Err(ReplyError::SYNTAX),
+/// Implements `CLUSTER LEAVE`.
+pub(super) fn leave(state: &mut State, _: &[&[u8]]) -> Result<()> {
+    update_layout(state, |layout, state| layout.leave(state.revision_max()))
+}
+
+/// Implements `CLUSTER DROPSHARD name`.
+pub(super) fn give_up(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
+    update_layout(state, |layout, _| layout.give_up(arguments.first().ok_or(ReplyError::SYNTAX)?))
+}
+
+/// Implements `CLUSTER REPLACE layout`.
+pub(super) fn replace(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
+    update_layout(state, |layout, state| {
+        let layout = layout.attach(state.cluster_id, &decode_layout(arguments)?)?;
+        let skips_repair = is_injected(Canary::RecoveredShardServes);
+        Ok(if skips_repair { layout.with(|it| it.set_state(ShardState::Serving)) } else { layout })
     })
+}
+
+fn decode_layout(arguments: &[&[u8]]) -> Result<Layout> {
+    arguments.first().and_then(|bytes| Layout::decode(bytes)).ok_or(ReplyError::SYNTAX)
 }
 
 /// Implements `CLUSTER MERGE layout` and [`Control::MergeLayout`].
 pub(super) fn merge(state: &mut State, arguments: &[&[u8]]) -> Result<()> {
-    update_layout(state, |layout, state| {
-        let other = arguments.first().and_then(|bytes| Layout::decode(bytes));
-        layout.merge(state.cluster_id, &other.ok_or(ReplyError::SYNTAX)?)
-    })
+    update_layout(state, |layout, state| layout.merge(state.cluster_id, &decode_layout(arguments)?))
 }
 
 /// Implements `CLUSTER MOVESLOTS target slots [EVICT]`.
@@ -246,6 +264,7 @@ fn update_layout(
 
 fn store_layout(state: &mut State, layout: &Layout) {
     put_layout(state, layout);
+    moves::discard_lost_batch(state, layout);
     // A repair asks only the remaining shards for their highest token.
     let removed = layout.shards().iter().map(|shard| shard.last_revision).max();
     if let Some(revision) = removed.filter(|it| *it > state.revision) {

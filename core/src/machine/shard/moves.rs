@@ -28,10 +28,10 @@ use crate::machine::jobs::return_and_report;
 use crate::machine::reports::{gather_deliveries, is_local_node};
 use crate::machine::waiters::finish_waiter;
 use crate::machine::{Executor, Outcome, Sink};
-use crate::shard::steps::{Discard, MoveFailure, MoveStep, Repair, Stage};
+use crate::shard::steps::{Discard, MoveFailure, MoveStep, Repair, Stage, TakeSlots};
 use crate::shard::{
-    Batch, BatchPhase, Confirmation, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX, SlotSet,
-    UNCONFIRMED_VERSION,
+    Batch, BatchPhase, CONFIGURATION_SHARD, Layout, LayoutRecord, MovePlan, SLOT_BYTES_MAX,
+    ShardState, SlotSet,
 };
 use crate::state::State;
 use crate::state::load::LoadPhase;
@@ -43,7 +43,7 @@ use crate::state::tables::batches::{
 use crate::state::tables::feeds::{all_feeds, delete_feed};
 use crate::state::tables::jobs::{jobs_in, uncount_delivery};
 use crate::state::tables::load::current_load;
-use crate::state::tables::shards::change_layout;
+use crate::state::tables::shards::{change_layout, raise_version};
 
 /// The limits on the bytes of keys in a batch of several slots: the first one, and the highest one.
 const BATCH_BYTES: [u64; 2] = [16 << 10, 512 << 10];
@@ -118,22 +118,20 @@ fn check_no_load(state: &State) -> StepResult {
     if is_load_active(state) { Err(MoveFailure::LoadRunning) } else { Ok(()) }
 }
 
-/// Stops a recovered shard from serving, because it may have forgotten that it gave slots away.
-pub(in crate::machine) fn begin_repair(state: &mut State) {
-    let is_member = |layout: &&Layout| layout.local_index().is_some() && !layout.is_removed();
-    let Some(layout) = state.shard().filter(is_member) else { return };
-    let is_alone = layout.others().next().is_none();
-    change_layout(state, |layout| {
-        layout.set_confirmation(match is_alone {
-            _ if is_injected(Canary::RecoveredShardServes) => Confirmation::Confirmed,
-            true => Confirmation::AwaitsOperator,
-            false => Confirmation::AwaitsShards,
-        });
-        if is_alone {
-            layout.version = UNCONFIRMED_VERSION;
-        }
-    });
-    state.commit();
+/// Detaches a recovered shard from its deployment, in which its old group may still be running.
+pub(in crate::machine) fn detach(state: &mut State) {
+    if state.shard().is_some_and(|layout| layout.local_index().is_some() && !layout.is_removed()) {
+        change_layout(state, |layout| layout.set_state(ShardState::Detached));
+        state.commit();
+    }
+}
+
+/// Ends the incoming batch if its source was given up, and so will never decide about it.
+pub(super) fn discard_lost_batch(state: &mut State, layout: &Layout) {
+    if let Some(batch) = layout.incoming().filter(|it| layout.shards()[it.source as usize].is_lost)
+    {
+        discard(state, layout, batch.source, batch.number);
+    }
 }
 
 fn change_plan(state: &mut State, change: impl FnOnce(&mut MovePlan)) {
@@ -161,7 +159,7 @@ impl Executor<'_> {
                 discard(self.state, layout, source, number);
             }
             MoveStep::Repair(Repair { revision, open_number })
-                if layout.record().confirmation() == Confirmation::AwaitsShards =>
+                if layout.state() == ShardState::Repairing =>
             {
                 self.repair(revision, open_number);
             }
@@ -202,7 +200,13 @@ impl Executor<'_> {
                     finish(self.state, batch, self.sink);
                 }
             }
-            MoveStep::Repair(_) => {}
+            MoveStep::TakeSlots(TakeSlots { lost, revision })
+                if layout.local_index() == Some(CONFIGURATION_SHARD)
+                    && layout.lost_owner() == Some(lost as usize) =>
+            {
+                take_lost_slots(self.state, lost, revision);
+            }
+            MoveStep::Repair(_) | MoveStep::TakeSlots(_) => {}
         }
         Ok(())
     }
@@ -349,7 +353,6 @@ impl Executor<'_> {
     /// the step must be repeated.
     fn repair(&mut self, revision: u64, open_number: u64) {
         raise_revision(self.state, revision);
-        change_layout(self.state, LayoutRecord::take_lost_slots);
         self.state.commit();
         let Some(layout) = &self.state.shard().cloned() else { return };
         match layout.incoming() {
@@ -379,12 +382,24 @@ impl Executor<'_> {
         if foreign.all(|slots| delete_slots(self.state, &slots, start, self.sink)) {
             let revision = next_revision(self.state);
             change_layout(self.state, |layout| {
-                layout.set_confirmation(Confirmation::Confirmed);
+                layout.set_state(ShardState::Serving);
                 (layout.watch_revision_min, layout.sent_revision) = (revision, revision);
                 stop_running_plan(layout, "the shard was recovered");
             });
+            // Detached groups may have different definitions with the same version.
+            if layout.local_index() == Some(CONFIGURATION_SHARD) {
+                raise_version(self.state);
+            }
         }
     }
+}
+
+fn take_lost_slots(state: &mut State, lost: u32, revision: u64) {
+    raise_revision(state, revision);
+    change_layout(state, |layout| {
+        layout.take_slots_of(lost);
+        layout.watch_revision_min = layout.sent_revision;
+    });
 }
 
 /// Checks that the layout and the stored batches agree, as they must after every step.

@@ -5,15 +5,13 @@ use alloc::vec::Vec;
 
 use super::State;
 use crate::base::stamp::{NEVER, Stamp, UnixMillis};
+use crate::shard::REVISION_BITS;
 use crate::state::gateways::Gateways;
 use crate::state::pubsub::Subscriber;
 use crate::state::waiters::Waiters;
 
 /// The epoch of revisions: the start of 2025, in Unix milliseconds.
 const REVISION_EPOCH_MS: u64 = 1_735_689_600_000;
-/// Each millisecond of log time provides 2^10 revisions, which is more than a cluster can use in
-/// that time.
-const REVISION_BITS: u32 = 10;
 
 impl State {
     /// Adopts the stamp of the next entry. Log time never decreases, and never reaches the value

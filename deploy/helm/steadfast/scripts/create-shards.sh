@@ -1,6 +1,6 @@
 # shellcheck shell=busybox disable=SC2086
 # Assigns the slots, or adds the new shards and moves slots to them. The arguments are those of `steadfast shard create`, and name the
-# first pod of each shard. Shards that have already joined only record each other's addresses again.
+# first pod of each shard. Shards that have already joined are not changed.
 set -eu
 
 seed=${1#*=}

@@ -68,6 +68,7 @@ mod settings;
 mod shard_backups;
 mod shard_health;
 mod shard_moves;
+mod shard_replacement;
 mod shard_tools;
 mod shards;
 mod slow_system;

@@ -130,7 +130,7 @@ fn copy_of_a_shard_names_the_slots_that_were_moving() {
     shards.nodes[0][0].kill();
     let recover = format!("recover --dir {dir}/a1 --output {dir}/new");
     check(None, &format!("{recover} --skip {finish} --accept-loss"), 1, "a step of a move");
-    check(None, &recover, 0, "once it has reached all other shards");
+    check(None, &recover, 0, "steadfast shard replace a=");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::harness::{Node, TempDir, free_port, query, steadfast, wait_for};
 use crate::shards::Shards;
 
 /// Runs a tool against `node`, or without a node. Returns its exit code and both of its outputs.
-fn run(node: Option<&Node>, line: &str) -> (i32, String) {
+pub(crate) fn run(node: Option<&Node>, line: &str) -> (i32, String) {
     let mut command = steadfast(&line.split(' ').collect::<Vec<_>>());
     command.args(node.iter().flat_map(|node| ["-p".to_owned(), node.port.to_string()]));
     let output = command.output().expect("run steadfast");
@@ -28,7 +28,7 @@ pub(crate) fn check(node: Option<&Node>, line: &str, code: i32, expected: &str) 
 }
 
 /// Returns the command line that creates these shards, once their nodes are ready.
-fn create(shards: &[(&str, &Node)]) -> String {
+pub(crate) fn create(shards: &[(&str, &Node)]) -> String {
     shards.iter().fold("shard create".to_owned(), |line, (name, node)| {
         drop(node.client());
         format!("{line} {name}=127.0.0.1:{}", node.port)
@@ -36,11 +36,15 @@ fn create(shards: &[(&str, &Node)]) -> String {
 }
 
 /// Starts the only node of a shard in another directory.
-fn start_shard(shards: &Shards, name: &str, dir: &str) -> Node {
+pub(crate) fn start_shard(shards: &Shards, name: &str, dir: &str) -> Node {
+    start_shard_with(shards, name, dir, &[])
+}
+
+pub(crate) fn start_shard_with(shards: &Shards, name: &str, dir: &str, more: &[&str]) -> Node {
     let (members, port) = (format!("1=127.0.0.1:{}", free_port()), free_port().to_string());
     let secret = vec![("STEADFAST_SHARD_SECRET", PathBuf::from(crate::shards::SECRET))];
     let flags = ["--shard", name, "--node-id", "1", "--cluster", &members, "--cluster-port", &port];
-    Node::start_with_env(secret, &shards.dir.path().join(dir), &flags)
+    Node::start_with_env(secret, &shards.dir.path().join(dir), &[&flags[..], more].concat())
 }
 
 #[test]
@@ -68,156 +72,6 @@ fn create_changes_nothing_until_its_checks_pass_and_waits_for_the_links() {
     let json = check(Some(a), "shard status --json", 0, r#""slots":[[8192,16383]]"#);
     assert!(json.contains(r#""keys":0"#) && json.contains(r#""keys":1"#), "{json}");
     check(None, &create(&[("b", b), ("a", a)]), 3, "another layout: a 0-8191, b 8192-16383");
-}
-
-#[test]
-fn a_lost_shard_can_be_recovered_but_not_replaced() {
-    let mut shards = Shards::start(2, 1, &[]);
-    assert_eq!(query(&mut shards.client(1), "SET foo kept"), "OK");
-    let (a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
-    check(Some(&a), &format!("backup {dir}/a.rdb --one-shard"), 0, "only shard a");
-    shards.nodes[1][0].kill();
-    wait_for("shard b is reported", || (run(Some(&a), "shard status").0 == 2).then_some(()));
-    check(Some(&a), &format!("restore {dir}/a.rdb"), 1, "shard b is not available");
-
-    let empty = start_shard(&shards, "b", "empty");
-    check(None, &create(&[("a", &a), ("b", &empty)]), 1, "is not the Raft group");
-    check(None, &format!("export {dir}/b.rdb --dir {dir}/b1"), 0, "only shard b");
-    check(None, &format!("recover --dir {dir}/b1 --output {dir}/recovered"), 0, "--shard b");
-    let b = start_shard(&shards, "b", "recovered");
-    check(None, &create(&[("a", &a), ("b", &b)]), 0, "is connected");
-    check(Some(&a), "shard status", 0, "health: healthy");
-    check(None, &format!("cli -c -p {} GET foo", a.port), 0, "kept");
-}
-
-#[test]
-fn one_command_recovers_all_shards_or_none() {
-    let (mut shards, mut others) = (Shards::start(2, 3, &[]), Shards::start(2, 1, &[]));
-    assert_eq!(query(&mut shards.client(0), "SET bar first"), "OK");
-    assert_eq!(query(&mut shards.client(1), "SET foo second"), "OK");
-    shards.nodes.iter_mut().chain(&mut others.nodes).flatten().for_each(Node::kill);
-    let [dir, other] = [&shards, &others].map(|it| it.dir.path().display().to_string());
-    let recover = |rest: &str, code, expected| {
-        let line = format!("recover --output {dir}/new --dir {dir}/a1 {rest} --dir {dir}/a2");
-        check(None, &line, code, expected);
-    };
-    // A failure must remove the directory of shard a, or the next attempt would be refused.
-    recover(&format!("--dir {dir}/b1"), 1, "may be lost: in shard b, ");
-    recover(&format!("--dir {other}/b1"), 1, "not shards of one deployment");
-    recover(&format!("--dir {dir}/b1 --to 5"), 1, "entries of one log");
-    recover(&format!("--dir {dir}/b1 --dir {dir}/b3"), 0, "new/b --shard b");
-
-    let (mut a, b) = (start_shard(&shards, "a", "new/a"), start_shard(&shards, "b", "new/b"));
-    check(None, &create(&[("a", &a), ("b", &b)]), 0, "is connected");
-    for (node, key, value) in [(&a, "bar", "first"), (&b, "foo", "second")] {
-        let has_key = || query(&mut node.client(), &format!("GET {key}")) == value;
-        wait_for("the shard serves its key", || has_key().then_some(()));
-    }
-    a.kill();
-    let line = format!("recover --output {dir}/twice --dir {dir}/a1 --dir {dir}/new/a");
-    check(None, &line, 1, "both hold shard a");
-}
-
-#[test]
-fn recovery_from_before_a_move_never_gives_a_slot_two_owners() {
-    let mut shards = Shards::start(1, 1, &[]);
-    let (mut a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
-    assert_eq!(query(&mut a.client(), "SET foo old"), "OK");
-    check(None, &format!("archive --dir {dir}/a1 --to {dir}/old-a --once"), 0, "");
-    let b = start_shard(&shards, "b", "b1");
-    drop(b.client());
-    let add = format!("shard add b=127.0.0.1:{}", b.port);
-    check(Some(&a), &add, 0, "has joined");
-    check(None, &format!("archive --dir {dir}/b1 --to {dir}/old-b --once"), 0, "");
-    let library = "#!lua name=late\nredis.register_function('f', function() end)";
-    a.client().call(&["FUNCTION", "LOAD", library]).expect("a reply"); // the move must copy it
-    check(Some(&a), "shard move 12182 --to b", 0, "");
-    assert_eq!(query(&mut b.client(), "SET foo new"), "OK");
-    a.kill();
-
-    let recover = format!("recover --output {dir}/new --dir {dir}");
-    check(None, &format!("{recover}/a1 --dir {dir}/old-b"), 1, "received the slots 12182");
-    check(None, &format!("{recover}/old-a --accept-loss"), 0, "repeat `steadfast shard add`");
-    let a = start_shard(&shards, "a", "new");
-    assert!(query(&mut a.client(), "GET foo").starts_with("-CLUSTERDOWN"));
-    let c = start_shard(&shards, "c", "c1");
-    drop(c.client());
-    let add_new = format!("shard add c=127.0.0.1:{}", c.port);
-    check(None, &create(&[("a", &a), ("b", &b)]), 3, "may have forgotten other shards");
-    for (line, code) in [("shard status", 2), ("shard rebalance", 1), (&add_new, 1)] {
-        check(Some(&a), line, code, "may have forgotten other shards");
-    }
-    check(Some(&a), &add, 0, "has joined");
-    assert_eq!(query(&mut a.client(), "GET foo"), format!("-MOVED 12182 127.0.0.1:{}", b.port));
-    assert_eq!(query(&mut b.client(), "GET foo"), "new");
-
-    // The old history of shard a has only slots of the empty shard, but the deployment is in use.
-    check(Some(&a), &format!("restore --to latest --dir {dir}/a1"), 1, "--other-cluster");
-}
-
-/// Deletes the user `revoked`, and restarts the shard `a` from the archive `old`, with a new flag.
-fn revoke_and_recover(a: &mut Node, dir: &str) {
-    assert_eq!(query(&mut a.client(), "ACL DELUSER revoked"), "1");
-    a.kill();
-    fs::remove_dir_all(format!("{dir}/a1")).expect("remove the directory");
-    check(None, &format!("recover --dir {dir}/old --output {dir}/a1 --accept-loss"), 0, "");
-    a.restart_once_with(&["--maxmemory-policy", "allkeys-lfu"]);
-}
-
-fn assert_flag_holds_and_user_stays_deleted(nodes: [&Node; 2]) {
-    for mut client in nodes.map(Node::client) {
-        let mut policy = || query(&mut client, "CONFIG GET maxmemory-policy");
-        wait_for("the flag holds", || policy().contains("allkeys-lfu").then_some(()));
-        assert_eq!(query(&mut client, "ACL USERS"), "[default]");
-    }
-}
-
-#[test]
-fn new_flag_of_a_recovered_shard_does_not_bring_back_a_deleted_user() {
-    let mut shards = Shards::start(2, 1, &[]);
-    let (mut a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
-    assert_eq!(query(&mut a.client(), "ACL SETUSER revoked"), "OK");
-    check(None, &format!("archive --dir {dir}/a1 --to {dir}/old --once"), 0, "");
-    revoke_and_recover(&mut a, &dir);
-    assert_flag_holds_and_user_stays_deleted([&shards.nodes[1][0], &a]);
-}
-
-#[test]
-fn shard_that_has_forgotten_another_does_not_spread_its_old_state() {
-    let mut shards = Shards::start(1, 1, &[]);
-    let (mut a, dir) = (shards.nodes[0].remove(0), shards.dir.path().display().to_string());
-    assert_eq!(query(&mut a.client(), "ACL SETUSER revoked"), "OK");
-    check(None, &format!("archive --dir {dir}/a1 --to {dir}/old --once"), 0, "");
-    let b = start_shard(&shards, "b", "b1");
-    drop(b.client());
-    let add = format!("shard add b=127.0.0.1:{}", b.port);
-    check(Some(&a), &add, 0, "has joined");
-    revoke_and_recover(&mut a, &dir);
-
-    assert!(query(&mut a.client(), "ACL SETUSER late").starts_with("-CLUSTERDOWN"));
-    check(Some(&a), &format!("backup {dir}/backup"), 1, "may have forgotten other shards");
-    let has_met_b = || run(Some(&a), "shard status").1.contains("has forgotten a running shard");
-    wait_for("shard b has connected", || has_met_b().then_some(()));
-    check(None, &create(&[("a", &a)]), 1, "is not the only one");
-    check(Some(&a), &add, 0, "has joined");
-    assert_flag_holds_and_user_stays_deleted([&b, &a]);
-}
-
-#[test]
-fn only_shard_serves_after_its_recovery_is_confirmed() {
-    let mut shards = Shards::start(1, 1, &[]);
-    assert_eq!(query(&mut shards.client(0), "SET foo kept"), "OK");
-    shards.nodes[0][0].kill();
-    let dir = shards.dir.path().display();
-    check(
-        None,
-        &format!("recover --dir {dir}/a1 --output {dir}/new"),
-        0,
-        "`steadfast shard create`",
-    );
-    let a = start_shard(&shards, "a", "new");
-    check(None, &create(&[("a", &a)]), 0, "is connected");
-    assert_eq!(query(&mut a.client(), "GET foo"), "kept");
 }
 
 #[test]

@@ -14,9 +14,11 @@ pub(super) mod routing;
 mod search;
 pub(super) mod status;
 
+use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use steadfast_core::acl::PasswordHash;
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::{Code, ReplyError};
@@ -24,9 +26,11 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal, SHARD_CLIENT};
 use steadfast_core::machine::Outcome;
-use steadfast_core::machine::control::{Control, DefinitionsCopy, ShardNodes};
+use steadfast_core::machine::control::{Control, DefinitionsCopy};
 use steadfast_core::shard::steps::MoveFailure;
-use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, Rejection, UNCONFIRMED_VERSION};
+use steadfast_core::shard::{
+    CONFIGURATION_SHARD, Layout, REVISION_MARGIN, Rejection, UNCONFIRMED_VERSION,
+};
 use steadfast_replication::types::Role;
 use tokio::io::DuplexStream;
 use tokio::sync::{Semaphore, mpsc};
@@ -99,12 +103,14 @@ struct ShardNode {
     searches: Rc<Semaphore>,
 }
 
-/// What a leader must add to its log, because another shard has changed.
+/// What a leader must add to its log, because a shard has changed.
 enum Update {
     /// A copy of the definitions from the shard at this position.
     Definitions(usize),
-    /// The addresses of the nodes of a shard.
-    Nodes(ShardNodes),
+    /// The addresses of this shard's nodes. They reach the other shards with the layout.
+    Nodes(String),
+    /// A revision of another shard that is far ahead of this shard's.
+    Revision(u64),
 }
 
 impl ShardNode {
@@ -197,19 +203,6 @@ impl ShardNode {
     /// Applies this node's changed flags and config files. The node serves once its own shard has
     /// them, so that it does not depend on any shard but the configuration shard.
     async fn change_for_startup(&self, change: &Request) {
-        let may_lack_shards = || self.with_layout(|it| Some(it.may_lack_shards())) == Some(true);
-        let is_unconfirmed = may_lack_shards();
-        self.apply_flags(change).await;
-        if is_unconfirmed {
-            // The definitions of a forgotten shard replace those with the changed flags.
-            while may_lack_shards() {
-                sleep(RETRY_PAUSE).await;
-            }
-            self.apply_flags(change).await;
-        }
-    }
-
-    async fn apply_flags(&self, change: &Request) {
         let version = loop {
             let outcome = self.commit(change, Instant::now() + STARTUP_WARNING_INTERVAL).await;
             match outcome.map(|response| response.to_reply().map(|_| response.version)) {
@@ -239,7 +232,8 @@ impl ShardNode {
         let _permit = timeout_at(deadline, self.changes.acquire()).await;
         while Instant::now() < deadline {
             let request = change.clone();
-            let outcome = if self.with_layout(Layout::local_index) == Some(CONFIGURATION_SHARD) {
+            let is_local = self.with_layout(Layout::local_index) == Some(CONFIGURATION_SHARD);
+            let outcome = if is_local || self.is_detached() {
                 let unanswered = RequestError::Unanswered(Instant::now());
                 self.respond(request, self.log_time()).await.ok_or(unanswered)
             } else {
@@ -281,17 +275,23 @@ impl ShardNode {
         let shards = self.members();
         match shards.iter().filter_map(|at| self.links.version_of(*at)).max() {
             Some(newest) => newest <= self.version(),
-            None if shards.len() == 1 => true,
+            None if shards.len() == 1 || self.is_detached() => true,
             None if self.version() == UNCONFIRMED_VERSION => false,
+            None if self.with_layout(|it| Some(it.needs_repair())) == Some(true) => false,
             None => self.event_loop.borrow().view().uptime() >= FIRST_LINK_WAIT,
         }
     }
 
-    /// While this node leads, logs the newer definitions and addresses that other shards report.
+    /// While this node leads, logs the newer definitions and revisions that other shards report, and this shard's addresses.
     async fn follow_other_shards(self) {
         loop {
             let control = match self.links.wait_for(|| self.next_update()).await {
                 Update::Nodes(nodes) => Control::SetShardNodes(nodes),
+                Update::Revision(revision) => {
+                    self.raise_revision(revision).await;
+                    sleep(UPDATE_RETRY_PAUSE).await;
+                    continue;
+                }
                 Update::Definitions(shard) => {
                     match self.links.request(shard, Request::Definitions(())).await {
                         Ok(Response { version, bytes, .. }) if version > self.version() => {
@@ -315,25 +315,44 @@ impl ShardNode {
         }
     }
 
+    /// A failure leaves the revision too low, so it is tried again.
+    async fn raise_revision(&self, revision: u64) {
+        let floor = revision.min(i64::MAX as u64).to_string();
+        let encode = |batch: &mut Vec<u8>| {
+            let argv = [b"FENCEFLOOR", floor.as_bytes()];
+            entry::push_command(batch, SHARD_CLIENT, NO_DEADLINE, 0, &argv);
+        };
+        self.propose((Principal::INTERNAL, None), encode).await;
+    }
+
+    fn revision_max(&self) -> u64 {
+        self.event_loop.borrow().machine().revision_max()
+    }
+
+    fn is_detached(&self) -> bool {
+        self.with_layout(|layout| Some(layout.is_detached())) == Some(true)
+    }
+
     fn next_update(&self) -> Option<Update> {
         if self.event_loop.borrow().replica.status().role() != Role::Leader {
             return None;
         }
         self.with_layout(|layout| {
-            let others: Vec<_> = layout.others().map(|at| (at, &layout.shards()[at])).collect();
-            let mut others = others.into_iter();
             // Any shard can supply a copy. For equal versions, the configuration shard is preferred.
-            let newest = others.clone().rev().max_by_key(|(at, _)| self.links.version_of(*at))?.0;
-            if self.links.version_of(newest) > Some(layout.version()) {
-                return Some(Update::Definitions(newest));
+            let newest =
+                layout.others().max_by_key(|at| (self.links.version_of(*at), Reverse(*at)));
+            if newest.is_some_and(|at| self.links.version_of(at) > Some(layout.version())) {
+                return newest.map(Update::Definitions);
             }
-            others.find_map(|(at, shard)| {
-                let status =
-                    Some(self.links.view(at, shard).status).filter(|it| it.is_available)?;
-                let nodes =
-                    Some(encode_nodes(&status.nodes)).filter(|nodes| *nodes != shard.nodes)?;
-                Some(Update::Nodes(ShardNodes { name: shard.name.clone(), nodes }))
-            })
+            let revision = layout.others().filter_map(|at| self.links.revision_max_of(at)).max();
+            if revision > Some(self.revision_max().saturating_add(REVISION_MARGIN / 2)) {
+                return revision.map(Update::Revision);
+            }
+            let local =
+                layout.local_index().filter(|_| !layout.is_detached() && !layout.is_removed())?;
+            let status = Some(self.links.own_status()).filter(|it| it.is_available)?;
+            let nodes = encode_nodes(&status.nodes);
+            (nodes != layout.shards()[local].nodes).then_some(Update::Nodes(nodes))
         })
     }
 
@@ -396,6 +415,18 @@ impl Receiver for ShardNode {
     fn log_time(&self) -> UnixMillis {
         let node = self.event_loop.borrow();
         node.replica.log_time(&node.front.env)
+    }
+
+    fn layout(&self) -> Bytes {
+        let is_healthy = self.event_loop.borrow().replica.check_health().is_ok();
+        let encode = |it: &Layout| (is_healthy && !it.is_detached()).then(|| it.encode().into());
+        self.with_layout(encode).unwrap_or_default()
+    }
+
+    async fn merge(&self, layout: Bytes) {
+        if let Some(other) = Layout::decode(&layout) {
+            self.merge_if_new(&other).await;
+        }
     }
 
     fn deliver(&self, channel: &[u8], payload: &[u8]) {

@@ -14,8 +14,12 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::Outcome;
 use steadfast_core::machine::control::Control;
 use steadfast_core::shard::steps::MoveFailure::{self, TimedOut};
-use steadfast_core::shard::steps::{Abort, Discard, MoveStep, Repair, Stage, StepMessage};
-use steadfast_core::shard::{Batch, BatchPhase, Layout, SlotSet};
+use steadfast_core::shard::steps::{
+    Abort, Discard, MoveStep, Repair, Stage, StepMessage, TakeSlots,
+};
+use steadfast_core::shard::{
+    Batch, BatchPhase, CONFIGURATION_SHARD, Layout, REVISION_MARGIN, SlotSet,
+};
 use steadfast_replication::types::Role;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -32,6 +36,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// What a leader must do next.
 enum Work {
     Repair,
+    /// Take the slots of the lost shard at this position.
+    TakeSlots(usize),
     Freeze,
     /// Continue with the outgoing batch.
     Send(Batch),
@@ -55,6 +61,7 @@ impl ShardNode {
         loop {
             let result = match self.links.wait_for(|| self.next_work()).await {
                 Work::Repair => self.repair().await,
+                Work::TakeSlots(lost) => self.take_slots(lost).await,
                 Work::Freeze => {
                     frozen_at = Instant::now();
                     self.log(MoveStep::Freeze(()).into()).await
@@ -84,10 +91,15 @@ impl ShardNode {
         self.is_leader().then_some(())?;
         self.with_layout(|layout| {
             if layout.needs_repair() {
-                return (!layout.may_lack_shards()).then_some(Work::Repair);
+                return (!layout.is_detached()).then_some(Work::Repair);
             }
             if let Some(batch) = layout.outgoing() {
                 return Some(Work::Send(batch));
+            }
+            if layout.local_index() == Some(CONFIGURATION_SHARD)
+                && let Some(lost) = layout.lost_owner()
+            {
+                return Some(Work::TakeSlots(lost));
             }
             let target = layout.plan().filter(|plan| plan.is_running)?.target as usize;
             // Slots must not pause for a target that is down, or get older users and settings.
@@ -174,7 +186,8 @@ impl ShardNode {
 
     /// Ends this shard's batches in every other shard, merges their layouts, and then serves again.
     async fn repair(&self) -> Result<(), MoveFailure> {
-        let (mut confirmed, mut revision) = (BTreeMap::new(), 0);
+        let (mut confirmed, mut revision) = (BTreeMap::new(), self.revision_max());
+        let mut version = 0;
         let local = self.with_layout(Layout::local_index).ok_or(TimedOut)?;
         // A merge can add shards.
         while let Some(shard) =
@@ -192,16 +205,52 @@ impl ShardNode {
             let layout = Layout::decode(&response.bytes).ok_or(TimedOut)?;
             self.log(Control::MergeLayout(response.bytes)).await?;
             confirmed.insert(shard, layout.outgoing().map_or(0, |batch| batch.number));
-            revision = revision.max(response.revision_max);
+            (revision, version) =
+                (revision.max(response.revision_max), version.max(layout.version()));
         }
+        // The shard must not serve with users that the others have revoked.
+        let has_definitions = self.links.wait_for(|| (self.version() >= version).then_some(()));
+        timeout(UPDATE_RETRY_PAUSE, has_definitions).await.or(Err(TimedOut))?;
         let source = self.with_layout(|layout| Some(layout.incoming()?.source as usize));
         let open = source.and_then(|source| confirmed.get(&source)).copied().unwrap_or(0);
+        // The shard may have forgotten a FENCEFLOOR.
+        let revision = revision.saturating_add(REVISION_MARGIN);
         while self.with_layout(|layout| Some(layout.needs_repair())) == Some(true) {
             self.log(MoveStep::Repair(Repair { revision, open_number: open }).into()).await?;
         }
         let slots = self.with_layout(|layout| Some(layout.owned_slots())).unwrap_or_default();
         tracing::info!("all shards have confirmed the slots of this recovered shard: {slots}");
         Ok(())
+    }
+
+    /// Serves the slots of a shard that was given up, once no other shard can get them from it.
+    async fn take_slots(&self, lost: usize) -> Result<(), MoveFailure> {
+        let mut revision = self.revision_max();
+        for shard in
+            self.with_layout(|it| Some(it.others().collect::<Vec<_>>())).unwrap_or_default()
+        {
+            let response =
+                self.links.request(shard, Request::Layout(())).await.or(Err(TimedOut))?;
+            let knows_loss = |it: &Layout| it.shards().get(lost).is_some_and(|it| it.is_lost);
+            let layout = Layout::decode(&response.bytes).filter(knows_loss).ok_or(TimedOut)?;
+            // A repair could still activate a batch of the lost shard.
+            layout.check_not_repairing().or(Err(TimedOut))?;
+            self.log(Control::MergeLayout(response.bytes)).await?;
+            revision = revision.max(response.revision_max);
+        }
+        let revision = revision.saturating_add(REVISION_MARGIN);
+        self.log(MoveStep::TakeSlots(TakeSlots { lost: lost as u32, revision }).into()).await
+    }
+
+    /// Logs what only `other` knows. Returns false if that is nothing. A failure leaves the layouts
+    /// different, so the merge is tried again.
+    pub(super) async fn merge_if_new(&self, other: &Layout) -> bool {
+        let is_new = |layout: &Layout| layout.merge(0, other).ok().filter(|it| it != layout);
+        let is_new = self.with_layout(is_new).is_some();
+        if is_new {
+            let _ = self.log(Control::MergeLayout(other.encode().into())).await;
+        }
+        is_new
     }
 
     async fn fetch_layout(&self, shard: usize) -> Option<Layout> {
@@ -226,16 +275,9 @@ impl ShardNode {
                 sleep(UPDATE_RETRY_PAUSE).await;
                 continue;
             };
-            let is_known = self.with_layout(|layout| {
-                let is_known = !layout.merge(0, &other).is_ok_and(|merged| merged != *layout);
-                is_known.then(|| layout.map_digest())
-            });
-            match is_known {
-                Some(own) => drop(compared.insert(shard, (other.map_digest(), own))),
-                None => {
-                    // A failure leaves the layouts different, so the merge is tried again.
-                    let _ = self.log(Control::MergeLayout(other.encode().into())).await;
-                }
+            let own = self.with_layout(|layout| Some(layout.map_digest())).unwrap_or(0);
+            if !self.merge_if_new(&other).await {
+                compared.insert(shard, (other.map_digest(), own));
             }
             sleep(RETRY_PAUSE).await;
         }

@@ -13,7 +13,7 @@ use crate::client::transaction::QueuedCalls;
 use crate::commands::ResolvedCommand;
 use crate::event_loop::request::{CallState, Request};
 use crate::frontend::Frontend;
-use crate::info::{NodeView, topology};
+use crate::info::NodeView;
 
 const DEFINITION_NOT_ALLOWED: ReplyError = ReplyError::from_static(
     "ERR with shards, users, settings, queue rules and indexes cannot be changed in a transaction or with \
@@ -21,10 +21,6 @@ const DEFINITION_NOT_ALLOWED: ReplyError = ReplyError::from_static(
 );
 const SHARD_REMOVED: ReplyError = ReplyError::from_static(
     "CLUSTERDOWN this shard has been removed; the command was not applied. Connect to another shard",
-);
-const SHARD_FORGOTTEN: ReplyError = ReplyError::from_static(
-    "ERR this recovered shard is not the only one, because another has connected to it; nothing was \
-     changed. Repeat `steadfast shard add`, or stop the other shard for good and restart this node",
 );
 const SETTLE_WITHOUT_KEY: ReplyError = ReplyError::from_static(
     "ERR with shards, ONCE without a command needs KEY and a key of the request, or the session id \
@@ -64,8 +60,12 @@ fn admit_other_command(
     let Some(layout) = node.replica.machine().shard() else { return Ok(()) };
     let (command, flags, slot) =
         (request.command, request.flags(), request.command.slot(request.argv));
-    if flags.intersects(NEEDS_DEPLOYMENT) && layout.is_removed() && !matches!(slot, Ok(Some(_))) {
-        return Err(SHARD_REMOVED);
+    if flags.intersects(NEEDS_DEPLOYMENT) && !matches!(slot, Ok(Some(_))) {
+        if layout.is_detached() {
+            return layout.check_not_repairing();
+        } else if layout.is_removed() {
+            return Err(SHARD_REMOVED);
+        }
     }
     if flags.contains(Flags::CHANGES_DEFINITIONS) {
         return if call.in_multi || request.is_recorded {
@@ -76,9 +76,6 @@ fn admit_other_command(
     }
     if flags.contains(Flags::ALL_SHARDS) && !call.in_multi && node.front.links.is_some() {
         return if layout.shards().is_empty() { Err(NO_SLOTS) } else { Ok(()) };
-    }
-    if flags.contains(Flags::LISTS_SHARDS) && topology::has_forgotten_shard(node) {
-        return Err(SHARD_FORGOTTEN);
     }
     let is_read = matches!(command, ResolvedCommand::Core(spec) if !spec.handler.is_write());
     match (slot?, request.recorded_id()) {

@@ -43,13 +43,15 @@ impl Sharding {
         let summary = (status.leader_id(), status.term(), layout.map_digest(), layout.version());
         let is_moving =
             layout.plan().is_some_and(|plan| plan.is_running) || layout.outgoing().is_some();
-        if (is_moving || layout.needs_repair()) && status.role() == Role::Leader {
+        if (is_moving || layout.needs_repair() || layout.lost_owner().is_some())
+            && status.role() == Role::Leader
+        {
             links.notify_changed();
         }
         if std::mem::replace(&mut self.announced, summary) != summary || now >= self.next_status_at
         {
             self.next_status_at = now + STATUS_INTERVAL;
-            if layout.is_removed() {
+            if layout.is_removed() || layout.is_detached() {
                 // They would wait for messages that no longer come.
                 let subscribers = front.clients.iter().filter(|it| it.is_replicated_subscriber());
                 subscribers.for_each(|client| client.replies.borrow_mut().mute_and_close());

@@ -28,14 +28,7 @@ pub(super) fn run(
     if first.report().shards.len() + unlisted.count() > SHARDS_MAX {
         return Err(ShardError::TooManyShards);
     }
-    // A recovered configuration shard may have forgotten these shards, and their slots.
-    let mut joined = added.iter().filter(|shard| shard.layout().deployment_id().is_some());
-    joined.try_for_each(|shard| first.merge(shard.layout()))?;
-    first.check_knows_shards()?;
     for shard in &mut added {
-        if first.layout().needs_repair() && first.report().shard(shard.name()).is_some() {
-            continue;
-        }
         copy_functions(first, shard)?;
         let ShardsReply { name, cluster_id, encoded_nodes, .. } = &**shard.report();
         first.call(&["CLUSTER", "ADDSHARD", name, cluster_id, encoded_nodes])?;
@@ -59,13 +52,7 @@ fn check(report: &ShardReport, layout: &Layout) -> Result<(), ShardError> {
         _ if report.is_unsharded => Err(ShardError::NotNew(name)),
         _ if report.layout.is_removed() => Err(ShardError::WasRemoved(name)),
         Some(listed) if listed.cluster_id != report.cluster_id => Err(ShardError::NameInUse(name)),
-        None if report
-            .layout
-            .deployment_id()
-            .is_some_and(|id| Some(id) != layout.deployment_id()) =>
-        {
-            Err(ShardError::OtherDeployment(name))
-        }
+        None if report.layout.deployment_id().is_some() => Err(ShardError::OtherDeployment(name)),
         _ => Ok(()),
     }
 }

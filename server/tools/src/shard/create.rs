@@ -92,7 +92,7 @@ pub(super) fn run(
         return Ok(lines.collect::<Vec<_>>().concat() + DRY_RUN);
     }
 
-    // A shard whose slots have moved takes only the addresses from this command.
+    // A shard that has its layout ignores this command.
     let mut command = vec!["CLUSTER".to_owned(), "ASSIGN".to_owned()];
     for (at, &report) in reports.iter().enumerate() {
         let ShardsReply { name, cluster_id, encoded_nodes, .. } = &**report;
@@ -117,7 +117,7 @@ pub(crate) fn run_if_needed(
     timeout: Duration,
 ) -> Result<(), ShardError> {
     let mut clients = connect_all(options, shards, timeout)?;
-    if clients.iter().any(|it| it.layout().shards().is_empty() || it.layout().may_lack_shards()) {
+    if clients.iter().any(|it| it.layout().shards().is_empty()) {
         let flags = CreateOptions { dry_run: false, force: false, timeout: timeout.as_secs() };
         return run(options, shards, &flags).map(drop);
     }
@@ -202,9 +202,8 @@ fn check_layout(report: &ShardReport, all: &[&ShardReport]) -> Result<(), ShardE
     let has_same_names = report.shards.iter().map(|it| &it.name).eq(all.iter().map(|it| &it.name));
     let has_first_slots =
         || report.shards.iter().enumerate().all(|(at, it)| it.slots == [slots(at, all.len())]);
-    if !has_same_names && report.layout.may_lack_shards() {
-        // The usual advice, to list only the shards of the layout, would give slots two owners.
-        return Err(ShardError::MayLackShards(report.name.clone()));
+    if report.layout.is_detached() {
+        return Err(ShardError::Detached(report.name.clone()));
     }
     if !has_same_names || all.iter().any(|it| it.shards.is_empty()) && !has_first_slots() {
         let shards = report.shards.iter().map(|it| format!("{} {}", it.name, it.slot_ranges()));
@@ -274,6 +273,8 @@ fn find_problems(shards: &mut [ShardClient]) -> Vec<String> {
     for ((name, id), report) in &nodes {
         let problem = if report.shards.is_empty() {
             Some("it does not have the layout yet".to_owned())
+        } else if report.layout.lost_owner().is_some() {
+            Some("the slots of a lost shard have no owner yet".to_owned())
         } else if report.layout.needs_repair() {
             let waiting = "it was recovered, and is waiting for the other shards";
             report.missing_links(&running).or_else(|| Some(waiting.to_owned()))

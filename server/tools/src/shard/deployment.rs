@@ -76,10 +76,7 @@ impl ShardClient {
             .map_err(|source| ShardError::Unavailable { name: name(), source })?;
         match &node.report.layout {
             layout if layout.shards().is_empty() => Err(ShardError::NotJoined(name())),
-            // `steadfast shard add` must reach a shard that may have forgotten the others.
-            layout if layout.needs_repair() && !layout.may_lack_shards() => {
-                Err(ShardError::Recovering(name()))
-            }
+            layout if layout.needs_repair() => Err(ShardError::Recovering(name())),
             _ => Ok(Self { candidates, node, has_failed: false, timeout }),
         }
     }
@@ -99,12 +96,6 @@ impl ShardClient {
 
     pub(super) const fn layout(&self) -> &Layout {
         &self.node.report.layout
-    }
-
-    /// Checks that this shard does not wait for an operator to list the shards.
-    pub(super) fn check_knows_shards(&self) -> Result<(), ShardError> {
-        let error = || ShardError::MayLackShards(self.name().to_owned());
-        if self.layout().may_lack_shards() { Err(error()) } else { Ok(()) }
     }
 
     /// Runs `action` once, and then fetches a report.
@@ -188,6 +179,9 @@ impl Deployment {
         timeout: Duration,
     ) -> Result<Self, ShardError> {
         let seed = ShardNode::connect(seed).map_err(ShardError::NoShardList)?;
+        if seed.report.layout.is_detached() {
+            return Err(ShardError::Detached(seed.report.name.clone()));
+        }
         let Some(first) = seed.report.shards.get(CONFIGURATION_SHARD) else {
             return Err(ShardError::NoLayout(seed.report.name.clone()));
         };

@@ -21,6 +21,11 @@ impl NodeError {
         Self { address: "an unknown address".to_owned(), reason }
     }
 
+    /// Returns whether a node has answered.
+    pub(super) fn is_reply(&self) -> bool {
+        Code::of(self.reason.as_bytes()).is_some()
+    }
+
     pub(super) fn is_loading(&self) -> bool {
         Code::of(self.reason.as_bytes()) == Some(Code::Loading)
     }
@@ -48,6 +53,10 @@ pub(crate) enum ShardError {
     #[error("shard {name} is not available at {source}. Nothing was changed")]
     Unavailable { name: String, source: NodeError },
     #[error(
+        "{0}. If that shard is lost, make sure that its nodes are stopped for good, and give up its keys with --accept-loss"
+    )]
+    MayBeLost(#[source] Box<Self>),
+    #[error(
         "shard {0} has no slots. Nothing was changed. Run `steadfast shard create` or `add` first"
     )]
     NoLayout(String),
@@ -66,8 +75,7 @@ pub(crate) enum ShardError {
     #[error(
         "shard {name} is not the Raft group that shard {known_by} knows by that name, so it does \
          not have the data of its slots. Nothing was changed. Start the original nodes of shard \
-         {name}. If their disks are lost, run `steadfast recover` on a copy or an archive, or \
-         create a new cluster and restore the backup of all shards"
+         {name}. If their disks are lost, see `steadfast shard replace`"
     )]
     Replacement { name: String, known_by: String },
     #[error(
@@ -122,11 +130,41 @@ pub(crate) enum ShardError {
     )]
     Recovering(String),
     #[error(
-        "shard {0} was recovered, and may have forgotten other shards. Nothing was changed. First \
-         run `steadfast shard add` for the shards that had joined. Run `steadfast shard create` with \
-         shard {0} alone only if no other shard has slots, because both would serve them"
+        "this group of shard {0} was recovered, replaced or given up, and is not part of a \
+         deployment. Nothing was changed. Connect to another shard, or see `steadfast shard replace`"
     )]
-    MayLackShards(String),
+    Detached(String),
+    #[error(
+        "shard {name} is still running: {evidence}. Nothing was changed. Stop its nodes first, or \
+         wait ten seconds if they have just been stopped"
+    )]
+    StillRunning { name: String, evidence: String },
+    #[error(
+        "the old nodes do not answer, but that is no proof that they are stopped. If they still serve \
+         clients, a lock can get two holders. Nothing was changed. Make sure that they are stopped, and \
+         add --confirm-stopped"
+    )]
+    NotConfirmedStopped,
+    #[error(
+        "the new group of shard {0} is empty, or was replaced before, so it lacks keys and locks of \
+         that shard. Nothing was changed. To use it anyway, add --accept-loss"
+    )]
+    LacksData(String),
+    #[error(
+        "-h and -p name no other shard that serves in the deployment of the new groups. Nothing was \
+         changed. Pass the address of one. For a drill, or if all shards are lost, name all of them: {0}"
+    )]
+    NoOtherShard(String),
+    #[error(
+        "the new groups are empty, and no shard of a deployment answers. Nothing was changed. Pass the \
+         address of one with -h and -p"
+    )]
+    NoDeployment,
+    #[error(
+        "the named groups and the other shards are not from one deployment. Nothing was changed. Check \
+         the addresses"
+    )]
+    MixedDeployments,
     #[error(
         "there is no shard {0}. Nothing was changed. `steadfast shard status` lists the shards"
     )]

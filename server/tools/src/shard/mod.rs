@@ -1,7 +1,7 @@
 //! `steadfast shard`: administers the shards of a sharded cluster through ordinary client commands.
 //!
 //! `report` asks a node what it knows about the shards, and `deployment` stays connected to all of
-//! them. `create`, `add`, `moves`, `status` and `feed` are the subcommands. `plan` chooses the slots
+//! them. `create`, `add`, `moves`, `replace`, `status` and `feed` are the subcommands. `plan` chooses the slots
 //! to move, and `mover` follows the shards while they move them.
 
 mod add;
@@ -12,6 +12,7 @@ mod feed;
 mod mover;
 mod moves;
 mod plan;
+mod replace;
 pub(crate) mod report;
 pub(crate) mod status;
 
@@ -25,6 +26,7 @@ use create::{CreateOptions, NewShard};
 pub(crate) use error::ShardError;
 use moves::MoveOptions;
 pub(crate) use moves::give_slots;
+use replace::ReplaceOptions;
 
 use crate::client::args::NodeArgs;
 use crate::progress::{print_notice, print_result};
@@ -80,8 +82,22 @@ enum ShardAction {
     Remove {
         /// The shard to remove. The configuration shard cannot be removed.
         name: String,
+        /// Give up a lost shard and its keys, and confirm that its nodes are stopped for good. Its slots
+        /// go to the configuration shard.
+        #[arg(long)]
+        accept_loss: bool,
         #[command(flatten)]
         options: MoveOptions,
+    },
+    /// Make recovered groups, or groups with new addresses, the shards of their names. If all shards
+    /// were recovered, they become a new deployment, which cannot affect the old one. After a failure, run the
+    /// same command again.
+    Replace {
+        /// The name of each shard, and the client address of any node of its new group.
+        #[arg(required = true, value_name = "NAME=HOST:PORT")]
+        shards: Vec<NewShard>,
+        #[command(flatten)]
+        options: ReplaceOptions,
     },
     /// Print the slots and the health of each shard. Exits with 0 if all shards are healthy, 1 if
     /// one is degraded, 2 if one is critical and 3 if the health is unknown.
@@ -101,8 +117,8 @@ enum ShardAction {
     },
 }
 
-/// The exit code of `create` if the shards already have another layout, or may have had one before a
-/// recovery. The Helm chart's `create-shards.sh` then runs `add`.
+/// The exit code of `create` if the shards already have another layout.
+/// The Helm chart's `create-shards.sh` then runs `add`.
 const EXIT_OTHER_LAYOUT: u8 = 3;
 
 /// Runs `steadfast shard` and returns its exit code.
@@ -117,7 +133,13 @@ pub(crate) fn run(args: &ShardArgs) -> ExitCode {
             moves::move_slots(&args.node, slots, to, options)
         }
         ShardAction::Rebalance(options) => moves::rebalance(&args.node, options),
-        ShardAction::Remove { name, options } => moves::remove(&args.node, name, options),
+        ShardAction::Remove { name, accept_loss: false, options } => {
+            moves::remove(&args.node, name, options)
+        }
+        ShardAction::Remove { name, accept_loss: true, options } => {
+            replace::give_up(&args.node, name, options)
+        }
+        ShardAction::Replace { shards, options } => replace::run(&args.node, shards, options),
         ShardAction::Feed { name, definition } => feed::run(&args.node, name, definition),
     };
     match result {
@@ -128,10 +150,9 @@ pub(crate) fn run(args: &ShardArgs) -> ExitCode {
         Err(error) => {
             print_notice(format_args!("steadfast: {error}."));
             match (&args.action, error) {
-                (
-                    ShardAction::Create { .. },
-                    ShardError::OtherLayout { .. } | ShardError::MayLackShards(_),
-                ) => ExitCode::from(EXIT_OTHER_LAYOUT),
+                (ShardAction::Create { .. }, ShardError::OtherLayout { .. }) => {
+                    ExitCode::from(EXIT_OTHER_LAYOUT)
+                }
                 _ => ExitCode::FAILURE,
             }
         }

@@ -26,7 +26,7 @@ const NAMED_KEYS_MAX: usize = 5;
 pub(super) struct MoveOptions {
     /// Print the moves and the memory of each shard, and change nothing.
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Let a shard that lacks room for its new keys evict keys, as its maxmemory-policy allows.
     #[arg(long)]
     evict: bool,
@@ -36,7 +36,7 @@ pub(super) struct MoveOptions {
 }
 
 impl MoveOptions {
-    const fn timeout(&self) -> Duration {
+    pub(super) const fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
     }
 }
@@ -103,7 +103,12 @@ pub(super) fn remove(
     name: &str,
     options: &MoveOptions,
 ) -> Result<String, ShardError> {
-    let mut deployment = connect(seed, options)?;
+    let mut deployment = connect(seed, options).map_err(|error| match &error {
+        ShardError::Unavailable { name: other, .. } if other == name => {
+            ShardError::MayBeLost(error.into())
+        }
+        _ => error,
+    })?;
     let known = deployment.shards[CONFIGURATION_SHARD].layout().shards();
     match deployment.position_of(name) {
         Some(CONFIGURATION_SHARD) => return Err(ShardError::ConfigurationShard(name.to_owned())),
@@ -148,7 +153,6 @@ pub(super) fn describe_slots(shards: &[ShardClient]) -> String {
 fn connect(seed: &NodeArgs, options: &MoveOptions) -> Result<Deployment, ShardError> {
     let mut deployment = Deployment::connect(seed, &[], options.timeout())?;
     for shard in &mut deployment.shards {
-        shard.check_knows_shards()?;
         let Some(state) = MoveState::of(shard.layout()).filter(|it| it.is_open) else { continue };
         if options.dry_run {
             return Err(ShardError::Moving(shard.name().to_owned()));

@@ -135,7 +135,7 @@ impl<'a> ShardStatus<'a> {
         };
         if node.report.cluster_id != listed.cluster_id {
             let problem = "its nodes are not the Raft group to which the slots were assigned, and \
-                           do not serve them. Start the original nodes";
+                           do not serve them. Start the original nodes, or see `steadfast shard replace`";
             return failed(Health::Critical, problem.to_owned());
         }
         if node.report.shards.is_empty() {

@@ -102,7 +102,8 @@ impl SlotMap {
 pub(super) fn shard_nodes(node: &NodeArgs) -> Result<Vec<NodeArgs>, SourceError> {
     let map = SlotMap::query(&mut Source::of_node(node).connect()?)?;
     if map.owners.is_empty() {
-        let text = "there are no slots until you run `steadfast shard create`";
+        let text =
+            "no slot is served until you run `steadfast shard create` or `steadfast shard replace`";
         return Err(SourceError::Fatal(text.to_owned()));
     }
     let with_address = |(host, port): (Option<String>, u16)| {

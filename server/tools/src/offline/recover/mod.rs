@@ -249,14 +249,9 @@ fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
             "Wrote {dir}, but shard {name} had been removed. It has no keys, and need not be started."
         );
     }
-    let next = if layout.may_lack_shards() {
+    let next = if layout.is_detached() {
         format!(
-            "At entry {to}, this shard knew of no other. It serves no key until you repeat `steadfast shard add` for the shards that \
-             were added later, or `steadfast shard create` if there are none."
-        )
-    } else if layout.needs_repair() {
-        format!(
-            "The shard serves once it has reached all other shards. If their addresses have changed too, run `steadfast shard create`. \
+            "It is detached, so it serves no key and affects no other shard. Attach it with `steadfast shard replace {name}=HOST:PORT`. \
              It then deletes the keys of the slots that have left it since entry {to}. The slots that have arrived since then are empty."
         )
     } else {
@@ -265,7 +260,7 @@ fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
         )
     };
     format!(
-        "Wrote {dir}: the new node 1 of shard {name}. Keep the shard's old nodes stopped, and start it with the shard secret and \
+        "Wrote {dir}: the new node 1 of shard {name}. Start it with the shard secret and \
          `steadfast server --dir {dir} --shard {name} --node-id 1 --cluster 1=HOST:PORT`.\n{next}"
     )
 }
