@@ -174,6 +174,9 @@ fn lost_shard_is_given_up_and_its_backup_is_loaded() {
     check(Some(&a), &format!("backup {dir}/backup"), 0, "");
     check(Some(&a), "shard remove c --accept-loss", 1, "shard c is still running");
     c.kill();
+    for reply in [ask(&b, "CLUSTER DROPSHARD c"), ask(&a, "CLUSTER DROPSHARD a")] {
+        assert!(reply.contains("only the configuration shard"), "{reply}");
+    }
     check(Some(&b), "shard remove c --timeout 1", 1, "give up its keys with --accept-loss");
     check(Some(&b), "shard remove c --accept-loss --dry-run", 0, "slots 10922-16383 are lost");
     for _ in 0..2 {

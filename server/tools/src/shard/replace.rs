@@ -37,8 +37,8 @@ pub(super) struct ReplaceOptions {
     timeout: u64,
 }
 
-/// Attaches the groups at `shards`. `seed` is a node of another shard, if there is one. Returns the message for the
-/// operator.
+/// Attaches the groups at `shards`. `seed` is a node of another shard, if there is one. Returns
+/// the message for the operator.
 pub(super) fn run(
     seed: &NodeArgs,
     shards: &[NewShard],
