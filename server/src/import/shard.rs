@@ -104,23 +104,15 @@ impl SourceShards {
     }
 }
 
-/// Returns the key of a feed without what a move of slots can change or add: hash tags, and a final
-/// number after a colon (`keys_in_slots` in `core/src/state/tables/feeds.rs`).
+/// Returns the key of a feed without its parts in braces, which a move of slots can change or add
+/// (`keys_in_slots` in `core/src/state/tables/feeds.rs`).
 fn feed_name(key: &[u8]) -> Vec<u8> {
     let parts = key.split_inclusive(|byte| *byte == b'}');
-    let mut name: Vec<u8> = parts
-        .flat_map(|part| match part.iter().rposition(|byte| *byte == b'{') {
-            Some(start) if part.ends_with(b"}") => &part[..start],
-            _ => part,
-        })
-        .copied()
-        .collect();
-    while let Some(at) = name.iter().rposition(|byte| *byte == b':')
-        && name[at + 1..].iter().all(u8::is_ascii_digit)
-    {
-        name.truncate(at);
-    }
-    name
+    let outside = parts.flat_map(|part| match part.iter().rposition(|byte| *byte == b'{') {
+        Some(start) if part.ends_with(b"}") => &part[..start],
+        _ => part,
+    });
+    outside.copied().collect()
 }
 
 /// Selects the steps for one shard.
@@ -221,9 +213,11 @@ mod tests {
         let command = |key| ["FEED", "SET", key, "CHANNELS", "*"].map(Vec::from).to_vec();
         for (first, second, is_needed) in [
             ("events", "events{b}", false),
-            ("events{a}", "events{b}:2", false),
+            ("events{a}", "events{b}{2}", false),
             ("{a}events", "{b}{a}events", false),
-            ("a{x}b:7", "{y}a{x}b:7:2", false),
+            ("a{x}b:7", "{y}a{x}b:7{2}", false),
+            ("orders:1", "orders:2", true),
+            ("{a}orders", "{b}orders:2", true),
             ("events{a}", "orders{b}", true),
         ] {
             let mut shards = SourceShards::default();

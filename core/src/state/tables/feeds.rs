@@ -332,7 +332,7 @@ pub(super) fn add_missing_feeds(
 }
 
 /// Returns keys in `slots` that resemble `key`: the key itself, the key with another hash tag, and
-/// then numbered keys, because the names of several feeds may differ only in their tags.
+/// then keys with a number in braces, because the names of several feeds may differ only in their tags.
 fn keys_in_slots(key: &[u8], slots: &Range<u16>) -> impl Iterator<Item = Vec<u8>> {
     let old_tag = [b"{", hash_tag(key).unwrap_or_default(), b"}"].concat();
     let name = key.strip_suffix(&old_tag[..]).unwrap_or(key);
@@ -342,7 +342,7 @@ fn keys_in_slots(key: &[u8], slots: &Range<u16>) -> impl Iterator<Item = Vec<u8>
     let same = slots.contains(&slot_of(key)).then(|| key.to_vec());
     let first = same.into_iter().chain([tagged.clone()]);
     first.chain(
-        (2..=FEEDS_MAX).map(move |it| [&tagged, alloc::format!(":{it}").as_bytes()].concat()),
+        (2..=FEEDS_MAX).map(move |it| [&tagged, alloc::format!("{{{it}}}").as_bytes()].concat()),
     )
 }
 
