@@ -69,7 +69,8 @@ pub(super) enum TransferError {
     SlotsNotMoved(#[source] ShardError),
     #[error(
         "--empty-first would also delete the keys of slots {0}, which the data does not cover. \
-         Nothing was changed. Restore the data of all shards, or keep the existing keys"
+         Nothing was changed. Restore the data of all shards, or use `steadfast import FILE \
+         --keep`, which overwrites only the keys in the file"
     )]
     UncoveredSlots(SlotSet),
     #[error(

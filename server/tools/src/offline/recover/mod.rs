@@ -251,8 +251,8 @@ fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
     }
     let next = if layout.is_detached() {
         format!(
-            "It is detached, so it serves no key and affects no other shard. Attach it with `steadfast shard replace {name}=HOST:PORT`. \
-             It then deletes the keys of the slots that have left it since entry {to}. The slots that have arrived since then are empty."
+            "It is detached, so it serves no key and affects no other shard. Attach it with `steadfast shard replace {name}=HOST:PORT`, \
+             and name all recovered shards in that command. It then deletes the keys of the slots that have left it since entry {to}. The slots that have arrived since then are empty."
         )
     } else {
         format!(

@@ -88,7 +88,7 @@ impl<'a> Folder<'a> {
         let (files, _) = self.list()?;
         if !files.is_empty() && !files.iter().any(|name| name == INCOMPLETE) {
             return Err(io::Error::other(format!(
-                "{} is not empty. No backup was made. Name a new folder, or add a slash to the path",
+                "{} is not empty. No backup was made. Name a new folder",
                 self.path.display()
             )));
         }
