@@ -19,7 +19,6 @@ const NAMES: &[(&str, &str, &str)] = &[
     ("event_loop/busy/responder.rs", "NOSAVE", "an option of SHUTDOWN"),
     ("event_loop/busy/responder.rs", "NOW", "an option of SHUTDOWN"),
     ("event_loop/busy/responder.rs", "FORCE", "an option of SHUTDOWN"),
-    ("event_loop/shard/mod.rs", "FENCEFLOOR", "logs this command to follow another shard's tokens"),
     ("machine/deferred.rs", "CLIENT", "names the denied command in the ACL log"),
     ("machine/deferred.rs", "UNBLOCK", "names the denied command in the ACL log"),
     ("machine/gateway_commands.rs", "CLIENT|KILL", "declares a table entry"),

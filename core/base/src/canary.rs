@@ -8,7 +8,7 @@
 /// A bug that can be injected. `sim/src/canary/list.rs` lists the checkers that must detect each
 /// one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
+#[repr(u16)]
 pub enum Canary {
     /// Entries count as durable as soon as they are passed to the log.
     AckBeforeFsync = 1,
@@ -565,26 +565,34 @@ pub enum Canary {
     SearchIgnoresSlots,
     /// A recovered shard serves before the other shards have confirmed its slots.
     RecoveredShardServes,
-    /// A shard does not record how far its revision is ahead of its log time.
-    RevisionLeadNotRecorded,
+    /// After an aborted move, a node proposes the refused requests again in reverse order.
+    RetriesReversed,
+    /// A shard that takes over from a lost group continues with the fencing tokens that it knows.
+    LostTokensIgnored,
+    /// A recovered group is not detached, and other shards accept it because of its name.
+    NameIsIdentity,
+    /// A shard accepts a node of another shard at any address.
+    ShardAddressUnchecked,
+    /// A group keeps serving after it has learnt that it was replaced or given up.
+    ReplacedGroupServes,
 }
 
 /// Whether this build supports injected bugs.
 pub const ENABLED: bool = cfg!(feature = "canaries");
 
 #[cfg(feature = "canaries")]
-static INJECTED: core::sync::atomic::AtomicU8 = core::sync::atomic::AtomicU8::new(0);
+static INJECTED: core::sync::atomic::AtomicU16 = core::sync::atomic::AtomicU16::new(0);
 
 /// Enables `canary` for the whole process.
 #[cfg(feature = "canaries")]
 pub fn inject(canary: Canary) {
-    INJECTED.store(canary as u8, core::sync::atomic::Ordering::Relaxed);
+    INJECTED.store(canary as u16, core::sync::atomic::Ordering::Relaxed);
 }
 
 /// Returns whether `canary` is enabled.
 #[cfg(feature = "canaries")]
 pub fn is_injected(canary: Canary) -> bool {
-    INJECTED.load(core::sync::atomic::Ordering::Relaxed) == canary as u8
+    INJECTED.load(core::sync::atomic::Ordering::Relaxed) == canary as u16
 }
 
 /// Always returns false, because this build has no injected bugs.

@@ -8,6 +8,7 @@ use super::admission::{REQUEST_TOO_LARGE, only_deletes};
 use super::calls::calls_of;
 use super::eviction::evict_for_request;
 use super::reports::{deliver, report_touched};
+use super::waiters::encode_as_waiting;
 use super::{Executor, Outcome, RequestContext, RequestStatus};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::prefetch::PREFETCHED_KEYS_MAX;
@@ -71,6 +72,7 @@ impl Executor<'_> {
                             client: entry::INTERNAL_CLIENT,
                             latest: self.state.stamp.time,
                             body,
+                            encoded: &[],
                         };
                         self.take_cancelled();
                         self.sink.set_current_request(Some(&placeholder));
@@ -153,7 +155,7 @@ impl Executor<'_> {
                 self.state.local.lru.set_no_touch(request.no_touch);
                 let handled = self.apply_request(request, context, &mut argv);
                 let handled = Some(handled).filter(|_| is_local);
-                self.report_outcome((proposal.sequence, position), request, handled);
+                self.report_outcome(source, request, handled);
                 self.serve_and_deliver();
                 self.sink.request_finished(self.state);
             }
@@ -194,14 +196,24 @@ impl Executor<'_> {
     /// Reports a request's outcome, if its client is local, and delivers its messages.
     fn report_outcome(
         &mut self,
-        (sequence, position): (u64, u32),
+        RequestSource { node, sequence, position, .. }: RequestSource,
         request: &Request<'_>,
         handled: Option<RequestStatus>,
     ) {
         report_touched(self.state, handled.is_some().then_some(request.client), self.sink);
         match handled {
-            Some(RequestStatus::Outcome(outcome)) => self.sink.reply(sequence, position, outcome),
-            Some(RequestStatus::Blocked) => self.sink.blocked(sequence, position),
+            Some(RequestStatus::Outcome(outcome)) => {
+                if matches!(outcome, Outcome::NotServed(_)) {
+                    self.sink.keep_request(request.encoded);
+                }
+                self.sink.reply(sequence, position, outcome);
+            }
+            Some(RequestStatus::Blocked) => {
+                if self.state.shard().is_some() {
+                    self.sink.keep_request(&encode_as_waiting(self.state, node, request));
+                }
+                self.sink.blocked(sequence, position);
+            }
             None => {}
         }
         deliver(self.state, self.sink);

@@ -59,11 +59,14 @@ pub enum Control {
     /// Takes one step of a move of slots.
     #[prost(message, tag = "13")]
     Move(StepMessage),
+    /// Makes all later fencing tokens of this shard higher than this revision of another shard.
+    #[prost(uint64, tag = "14")]
+    RaiseRevision(u64),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct ControlMessage {
-    #[prost(oneof = "Control", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "Control", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     control: Option<Control>,
 }
 
@@ -113,6 +116,7 @@ impl fmt::Display for Control {
             Self::SetShardNodes(_) => f.write_str("record the nodes of this shard"),
             Self::InstallDefinitions(copy) => write!(f, "install definitions {}", copy.version),
             Self::MergeLayout(_) => f.write_str("merge the layout of another shard"),
+            Self::RaiseRevision(revision) => write!(f, "raise the revision to {revision}"),
             Self::Move(StepMessage { step }) => f.write_str(match step {
                 Some(MoveStep::Freeze(())) => "freeze a batch of slots",
                 Some(MoveStep::Stage(_)) => "stage a batch of slots",

@@ -36,6 +36,9 @@ impl Executor<'_> {
             Some(Control::MergeLayout(other)) => {
                 change_layout(&|state, _| shard::merge(state, &[&other]))?
             }
+            Some(Control::RaiseRevision(floor)) => {
+                change_layout(&|state, _| shard::follow_revision(state, floor))?
+            }
             Some(Control::Move(message)) => match self.move_step(message.step.as_ref()) {
                 Err(failure) => return Ok(Outcome::StepFailed(failure)),
                 Ok(()) => Ok(()),

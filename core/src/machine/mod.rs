@@ -122,6 +122,9 @@ pub trait Sink {
     fn read_bytes_max(&self) -> u64 {
         u64::MAX
     }
+    /// Called on a shard with an encoded request of a local client, just before it is reported as blocked or as
+    /// [`Outcome::NotServed`]. If a move of its slot is aborted, the gateway can propose it again.
+    fn keep_request(&mut self, _encoded: &[u8]) {}
     /// Called when a local client's request blocks. Its outcome arrives later through
     /// [`Self::served`].
     fn blocked(&mut self, _sequence: u64, _position: u32) {}

@@ -15,7 +15,7 @@ use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
 use crate::base::stamp::{NEVER, UnixMillis};
 use crate::commands::lookup;
-use crate::entry::UnblockMode;
+use crate::entry::{self, Request, UnblockMode};
 use crate::shard::Rejection;
 use crate::spec::AwaitedKeys;
 use crate::state::State;
@@ -41,7 +41,6 @@ pub(super) fn send_outcome(
     if sink.is_local_gateway(source.node, source.incarnation) {
         let error = match &outcome {
             Outcome::Reply(Reply::Error(error)) => Some(error.clone()),
-            Outcome::NotServed(slot) => Some(Rejection::NotServed(*slot).into_error()),
             _ => None,
         };
         if let Some(error) = error
@@ -74,6 +73,30 @@ pub(super) fn register_waiter(
     waiter.user = principal.map(|principal| Box::from(principal.user));
     state.add_waiter(waiter);
     coverage::reached(Mark::Blocked);
+}
+
+/// Returns a request of the gateway `node` that has just blocked, with the arguments of its waiter. They
+/// have the ID that `$` stood for, so that a repeated `XREAD` misses no entry.
+pub(super) fn encode_as_waiting(state: &State, node: u64, request: &Request<'_>) -> Vec<u8> {
+    let Request { principal, password, no_touch, client, latest, .. } = *request;
+    let waiter_id = state.waiters.of_client(node, client).into_iter().max();
+    // A ONCE request must keep its arguments.
+    let waiter = waiter_id.and_then(|id| state.waiters.get(id)).filter(|_| request.once.is_none());
+    let Some(waiter) = waiter else { return request.encoded.to_vec() };
+    let argv: Vec<&[u8]> = waiter.argv.iter().map(|argument| &**argument).collect();
+    let command =
+        |it: &mut Vec<u8>| entry::push_command(it, client, latest, waiter.db as u16, &argv);
+    let as_user = |it: &mut Vec<u8>| match principal {
+        Some(principal) => entry::push_as(it, principal, password, command),
+        None => command(it),
+    };
+    let mut encoded = Vec::new();
+    if no_touch {
+        entry::push_no_touch(&mut encoded, as_user);
+    } else {
+        as_user(&mut encoded);
+    }
+    encoded
 }
 
 /// Sends a timeout reply to as many of the waiters whose deadline has passed as one entry may.

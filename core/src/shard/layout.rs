@@ -299,14 +299,20 @@ impl Layout {
         self.frozen.clone()
     }
 
+    /// The number of the batch that has the [`Self::frozen_slots`], if there are any.
+    #[inline]
+    pub fn frozen_batch(&self) -> Option<u64> {
+        self.outgoing().filter(|_| !self.frozen.is_empty()).map(|batch| batch.number)
+    }
+
     /// Whether this group may act as its shard.
     pub fn state(&self) -> ShardState {
         self.record.state()
     }
 
-    /// Returns whether this group serves no slot, because its layout may be outdated.
-    pub const fn needs_repair(&self) -> bool {
-        self.record.state != ShardState::Serving as i32
+    /// Returns whether this group serves its slots. A recovered, replaced or lost one does not.
+    pub const fn is_serving(&self) -> bool {
+        self.record.state == ShardState::Serving as i32
     }
 
     /// Returns whether this group must not affect any other shard.
@@ -361,7 +367,7 @@ impl Layout {
 
     #[cold]
     fn refusal(&self, slot: u16) -> Rejection {
-        match (self.record.position, self.check_not_repairing()) {
+        match (self.record.position, self.check_serving()) {
             (None, _) => NO_SLOTS.into(),
             (Some(_), Err(error)) => error.into(),
             (Some(_), Ok(())) => Rejection::NotServed(slot),
@@ -374,9 +380,9 @@ impl Layout {
     /// The command needs all slots of the shard, and some are not served.
     #[inline]
     pub fn check_all_slots(&self, flags: Flags) -> Result<()> {
-        match (self.needs_repair(), self.frozen.is_empty()) {
+        match (self.is_serving(), self.frozen.is_empty()) {
             _ if !flags.intersects(Flags::ALL_SLOTS | Flags::ALL_SHARDS) => Ok(()),
-            (true, _) => self.check_not_repairing(),
+            (false, _) => self.check_serving(),
             (_, false) if !is_injected(Canary::FlushDuringMove) => Err(SLOTS_MOVING),
             _ => Ok(()),
         }
@@ -432,7 +438,7 @@ impl Layout {
         if self.local_index() != Some(CONFIGURATION_SHARD) {
             return Err(NOT_CONFIGURATION_SHARD);
         }
-        self.check_not_repairing()?;
+        self.check_serving()?;
         let layout = self.with(|record| {
             if !self.members().any(|at| self.shards()[at].is_same(&shard)) {
                 record.map.shards.push(shard);
@@ -447,7 +453,7 @@ impl Layout {
     /// # Errors
     /// The shard is still needed.
     pub(crate) fn leave(&self, revision: u64) -> Result<Self> {
-        self.check_not_repairing()?;
+        self.check_serving()?;
         let is_idle =
             self.served.is_empty() && self.outgoing().is_none() && self.incoming().is_none();
         let at = self.local_index().filter(|at| *at != CONFIGURATION_SHARD && is_idle);
@@ -478,7 +484,7 @@ impl Layout {
     ///
     /// # Errors
     /// It was recovered, replaced or given up.
-    pub fn check_not_repairing(&self) -> Result<()> {
+    pub fn check_serving(&self) -> Result<()> {
         match self.state() {
             ShardState::Serving => Ok(()),
             ShardState::Repairing => Err(REPAIRING),
@@ -518,7 +524,7 @@ impl Layout {
             return Ok(self.clone());
         }
         record.map.merge_shards(theirs).ok_or(ALREADY_ASSIGNED)?;
-        let mut needs_repair = self.needs_repair();
+        let mut needs_repair = !self.is_serving();
         // The target may report a batch before this shard has logged its end.
         let committed = self.outgoing().is_some_and(|it| it.phase() == BatchPhase::Committed);
         record.map.merge_owners(theirs, |slot, owners| {
@@ -529,7 +535,11 @@ impl Layout {
         let [old, new] = [&self.record, &record].map(|it| &it.map.shards[local as usize]);
         record.set_state(match self.state() {
             state @ (ShardState::Detached | ShardState::Retired) => state,
-            _ if new.is_lost || new.generation > old.generation => ShardState::Retired,
+            _ if (new.is_lost || new.generation > old.generation)
+                && !is_injected(Canary::ReplacedGroupServes) =>
+            {
+                ShardState::Retired
+            }
             _ if needs_repair => ShardState::Repairing,
             state => state,
         });

@@ -2,7 +2,10 @@
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::entry::{SEMANTICS_LEVEL, encode_bootstrap, encode_level, encode_register};
+use steadfast_core::entry::{
+    RequestBody, SEMANTICS_LEVEL, decode_whole_batch, encode_bootstrap, encode_level,
+    encode_register,
+};
 use steadfast_core::machine::control::{Control, DefinitionsCopy};
 use steadfast_core::machine::{
     ReadContext, SearchOutcome, SearchScope, StepLimits, SteppedSearch, covers_all_slots,
@@ -541,11 +544,35 @@ fn recovered_target_serves_its_slots_and_never_reuses_a_token() {
 
         // A start from a copy of the directory keeps the cluster id, so only the other map tells.
         assert_eq!(merge(&mut forgetful, &source), "Ok");
-        assert!(layout(&forgetful).needs_repair());
+        assert!(!layout(&forgetful).is_serving());
         repair(&mut forgetful, &mut source);
         assert_eq!(forgetful.query("SET b holder GET"), if is_staged { "holder" } else { "Nil" });
         assert!(token(&mut forgetful, "b") > first);
     }
+}
+
+/// Another client may add an entry between an abort and the next attempt.
+#[test]
+fn blocked_stream_read_is_kept_with_the_id_that_it_waits_for() {
+    let (mut shard, _) = shards();
+    shard.query("XADD b 5-1 field value");
+    let kept = shard.send(local(1), "XREAD BLOCK 0 STREAMS b $").kept;
+    let request = decode_whole_batch(&kept[0]).unwrap()[0];
+    let RequestBody::Command(call) = request.body else { panic!("{request:?} is no command") };
+    assert_eq!(call.arguments().collect::<Vec<_>>().join(&b' '), b"XREAD BLOCK 0 STREAMS b 5-1");
+}
+
+/// A node continues with `revision_max` after a restart, which may have lost the last writes.
+#[test]
+fn tokens_that_are_ahead_of_log_time_are_not_reused_after_lost_writes() {
+    let (mut source, mut target) = shards();
+    source.advance(HOUR_MS);
+    source.query(&format!("FENCEFLOOR {}", source.world.machine.revision_max()));
+    move_slot(&mut source, &mut target);
+    target.advance(10);
+    let after_restart = target.world.machine.revision_max();
+    (0..100).for_each(|_| assert_eq!(target.query("SET b holder"), "Ok"));
+    assert!(token(&mut target, "b") < after_restart);
 }
 
 #[test]

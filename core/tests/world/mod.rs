@@ -149,6 +149,8 @@ pub struct Recorded {
     pub messages: Vec<(u64, String, usize)>,
     /// The sequence numbers and positions of requests that blocked.
     pub blocked: Vec<(u64, u32)>,
+    /// The encoded requests that a shard may have to propose again.
+    pub kept: Vec<Vec<u8>>,
     /// The replies to blocked requests, in order.
     pub served: Vec<(u64, u32, String)>,
     /// Clients whose subscriptions ended because their gateway's session expired.
@@ -187,6 +189,10 @@ impl Sink for Recorded {
         if !self.is_reconnecting {
             self.outcomes.push((sequence, position, format_outcome(&outcome)));
         }
+    }
+
+    fn keep_request(&mut self, encoded: &[u8]) {
+        self.kept.push(encoded.to_vec());
     }
 
     fn blocked(&mut self, sequence: u64, position: u32) {

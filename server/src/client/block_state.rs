@@ -29,7 +29,6 @@ enum BlockPhase {
 pub(crate) struct BlockState {
     phase: Cell<BlockPhase>,
     has_proposed: Cell<bool>,
-    is_redirecting: Cell<bool>,
 }
 
 impl BlockState {
@@ -48,22 +47,6 @@ impl BlockState {
     #[inline]
     pub(crate) fn is_paused(&self) -> bool {
         matches!(self.phase.get(), BlockPhase::Paused)
-    }
-
-    /// Returns true if the input may still have commands that the client has sent before it got the
-    /// redirect of an aborted move (`event_loop/shard/redirects.rs`).
-    pub(crate) const fn is_redirecting(&self) -> bool {
-        self.is_redirecting.get()
-    }
-
-    pub(crate) fn begin_redirects(&self) {
-        self.is_redirecting.set(true);
-    }
-
-    /// Records that the socket has no more input, and whether all commands have run.
-    #[inline]
-    pub(crate) fn record_idle(&self, has_run_all: bool) {
-        self.is_redirecting.set(self.is_redirecting.get() && !has_run_all);
     }
 
     pub(crate) fn pause(&self) {

@@ -88,7 +88,7 @@ impl EventLoop {
         request: &Request<'_>,
     ) -> Result<(), ReplyError> {
         if self.machine().shard().is_some() {
-            routing::admit(self.view(), &self.redirects, call, request)?;
+            routing::admit(self.view(), call, request)?;
         } else if self.front.links.is_some() {
             routing::record_cross_slot(
                 &mut self.front,

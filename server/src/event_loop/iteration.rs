@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_replication::api::DriverEvent;
 use steadfast_replication::types::CommittedEntry;
 
 use super::EventLoop;
 use super::busy::NodeParts;
 use super::listeners::current_scope;
+use super::shard::redirects::Released;
 use crate::client::budget::Demand;
 use crate::lifecycle::FatalError;
 use crate::replica::{ApplyContext, Startup, UserEvents};
@@ -206,10 +208,14 @@ impl EventLoop {
             sharding.jobs().configure(config);
         }
         let (redirects, node) = self.split_redirects();
-        let (errors, has_new_batch) =
+        let (Released { errors, mut retries }, has_new_batch) =
             (redirects.release(node, refused, now), sharding.update(node, now));
         self.sharding = Some(sharding);
         errors.iter().for_each(|error| self.front.stats.activity.commands.record_error(error));
+        if is_injected(Canary::RetriesReversed) {
+            retries.reverse();
+        }
+        retries.into_iter().for_each(|it| self.replica.propose_again(&self.front.env, it));
         if has_new_batch {
             // A client may have cached that a key is missing, and only the target will see it created.
             let (tracking, cx) = self.front.split_tracking(self.replica.machine());

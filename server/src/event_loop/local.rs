@@ -272,7 +272,7 @@ impl EventLoop {
         request: &Request<'_>,
     ) -> Result<(), ReplyError> {
         let query = parse_once_query(request.argv, request.once.is_some())?;
-        routing::admit_settle(self.view(), &self.redirects, call, query.key)?;
+        routing::admit_settle(self.view(), call, query.key)?;
         if query.asks_if_blocked {
             // A node without a leader cannot tell whether the request has ended.
             let is_blocked = self.replica.status().leader_id() != 0

@@ -90,7 +90,7 @@ impl EventLoop {
             routing::record_cross_slot(&mut self.front, request, queued.chain(watched));
         }
         match request.once.filter(|_| watched.is_empty()) {
-            Some(once) => routing::admit_exec(self.view(), &self.redirects, call, once, calls),
+            Some(once) => routing::admit_exec(self.view(), call, once, calls),
             None => Ok(()),
         }
     }

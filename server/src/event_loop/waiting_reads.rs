@@ -125,7 +125,7 @@ impl EventLoop {
         let next = applied.and_then(|applied| client.replies.borrow_mut().next_read(applied));
         let Some((ticket, waiting)) = next else { return false };
         let argv = &waiting.command.first()[..];
-        match self.admit_again((client, ticket), &waiting, argv) {
+        match self.admit_again(client, &waiting, argv) {
             Ok(true) => {}
             Ok(false) => return false,
             Err(error) => {
@@ -167,7 +167,7 @@ impl EventLoop {
     #[inline]
     fn admit_again(
         &mut self,
-        (client, ticket): (&Rc<Client>, u64),
+        client: &Rc<Client>,
         read: &WaitingRead,
         argv: &[&[u8]],
     ) -> Result<bool, ReplyError> {
@@ -176,7 +176,7 @@ impl EventLoop {
             return Ok(true);
         }
         let (redirects, node) = self.split_redirects();
-        redirects.check_read(node, (client, ticket), read, argv)
+        redirects.check_read(node, client, read, argv)
     }
 
     /// Starts the search `read`, whose reply goes `to` the head of a reply queue. Returns true if it was

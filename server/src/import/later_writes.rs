@@ -149,7 +149,7 @@ impl LaterWrites {
 }
 
 /// Returns whether an undo of the flush in entry `flush_index` has restored a collection in the
-/// entry with this payload.
+/// entry with this payload. A `LOAD NOTE` is too small to be split across entries.
 pub fn has_restored_collection(payload: &[u8], flush_index: u64) -> bool {
     let Ok((stamp, ops)) = entry::decode_entry(payload) else { return false };
     let mut reader = RequestReader { flush_index, ..RequestReader::default() };

@@ -24,10 +24,12 @@ use steadfast_replication::types::{
     Checkpoint, CommittedEntry, DatabaseSet, DigestError, LogDigests, is_checkpoint,
 };
 
-use super::blocked::{BlockedRequests, UNBLOCK_TICKET, is_cleanup, report_lost_reply};
+use super::blocked::{
+    BlockedRequest, BlockedRequests, UNBLOCK_TICKET, is_cleanup, report_lost_reply,
+};
 use super::early_messages::EarlyMessages;
 use super::publish::{Publisher, WaitingPublishes, message_sender};
-use super::writes::AwaitedReplies;
+use super::writes::{AwaitedReplies, RefusedRequest, RequestFlags};
 use super::{Origin, Proposals, Replica};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
@@ -119,6 +121,7 @@ impl Replica {
             running_client: None,
             transactions: &mut self.transactions,
             refused: &mut self.refused,
+            kept_request: Vec::new(),
             publishes: &mut self.publishes,
             origin: self.raft.origin(),
             observer: &*self.observer,
@@ -151,6 +154,7 @@ impl Replica {
             let applied = self.machine.apply(index, &altered, sandbox, &mut sink);
             applied.map_err(|source| FatalError::Apply { index, source })?;
             assert_eq!(self.machine.applied_index(), index, "an entry advances the applied index");
+            sink.refused.iter_mut().for_each(|it| it.record_batch(self.machine.shard()));
             if self.machine.expired() != expired {
                 sink.record_expiry_latency(started);
             }
@@ -233,8 +237,8 @@ impl Replica {
         std::mem::take(&mut self.transactions)
     }
 
-    /// Takes the requests that need a redirect, each with its slot.
-    pub(crate) fn take_refused(&mut self) -> Vec<(ReplyTo, u16)> {
+    /// Takes the requests whose slots this shard did not serve when they were applied.
+    pub(crate) fn take_refused(&mut self) -> Vec<RefusedRequest> {
         std::mem::take(&mut self.refused)
     }
 }
@@ -281,7 +285,9 @@ struct ClientSink<'a, 'c> {
     /// The client of the running request. Client ids are unique in the cluster.
     running_client: Option<u64>,
     transactions: &'a mut Vec<AppliedTransaction>,
-    refused: &'a mut Vec<(ReplyTo, u16)>,
+    refused: &'a mut Vec<RefusedRequest>,
+    /// The copy that [`Sink::keep_request`] has made for the next outcome.
+    kept_request: Vec<u8>,
     publishes: &'a mut WaitingPublishes,
     origin: Origin,
     observer: &'a dyn Observer,
@@ -344,10 +350,10 @@ impl ClientSink<'_, '_> {
     }
 
     #[inline]
-    fn send_outcome(&mut self, to: &ReplyTo, outcome: &Outcome<'_>) {
+    fn send_outcome(&mut self, to: &ReplyTo, outcome: &Outcome<'_>, flags: RequestFlags) {
         match outcome {
             Outcome::Reply(reply) => to.send(self.cx.clients, reply),
-            Outcome::NotServed(slot) => self.redirect(to, *slot),
+            Outcome::NotServed(slot) => self.refuse(to, *slot, flags),
             Outcome::TooLate | Outcome::SessionExpired | Outcome::StepFailed(_) => {
                 to.close_without_reply();
             }
@@ -355,11 +361,13 @@ impl ClientSink<'_, '_> {
     }
 
     /// Leaves a request for a slot that this shard does not serve to the event loop, which replies
-    /// with `MOVED`.
+    /// with `MOVED` or proposes it again.
     #[cold]
-    fn redirect(&mut self, to: &ReplyTo, slot: u16) {
+    fn refuse(&mut self, to: &ReplyTo, slot: u16, flags: RequestFlags) {
         if self.cx.links.is_some() {
-            self.refused.push((ReplyTo::new(&to.client, to.ticket), slot));
+            let (to, encoded) =
+                (ReplyTo::new(&to.client, to.ticket), std::mem::take(&mut self.kept_request));
+            self.refused.push(RefusedRequest::hold(to, slot, encoded, flags));
         } else {
             to.send(self.cx.clients, &Reply::Error(Rejection::NotServed(slot).into_error()));
         }
@@ -383,7 +391,8 @@ impl ClientSink<'_, '_> {
         if ticket == UNBLOCK_TICKET {
             self.blocked.cancel(client);
         }
-        if client.block_state.blocking_ticket() == Some(ticket) || ticket == UNBLOCK_TICKET {
+        let may_block = client.block_state.blocking_ticket() == Some(ticket);
+        if may_block || ticket == UNBLOCK_TICKET {
             client.block_state.unblock_from_keys();
         }
         if !matches!(outcome, Outcome::Reply(_) | Outcome::NotServed(_)) {
@@ -416,7 +425,7 @@ impl ClientSink<'_, '_> {
             self.cx.activity.finish(client, &finished, self.now, self.limits);
         }
         client.record_write(self.index);
-        self.send_outcome(&to, &outcome);
+        self.send_outcome(&to, &outcome, RequestFlags { may_block, is_tracked: reader.is_some() });
         self.publishes.record_reply(client);
         if !self.early_messages.is_empty() {
             let send = &mut message_sender(self.cx.env, self.cx.clients, self.now);
@@ -500,11 +509,15 @@ impl Sink for ClientSink<'_, '_> {
         self.finish_tracking(reader);
     }
 
+    fn keep_request(&mut self, encoded: &[u8]) {
+        self.kept_request = encoded.to_vec();
+    }
+
     fn blocked(&mut self, sequence: u64, position: u32) {
-        let mut reader = None;
+        let (mut reader, encoded) = (None, std::mem::take(&mut self.kept_request));
         if let Some(to) = self.proposals.take_owner(sequence, position) {
             reader = to.client.replies.borrow().is_tracked(to.ticket).then_some(to.client.id);
-            self.blocked.insert((sequence, position), to);
+            self.blocked.insert((sequence, position), to, encoded);
         }
         // the command may time out, and the client may cache that empty result
         self.finish_tracking(reader);
@@ -516,10 +529,12 @@ impl Sink for ClientSink<'_, '_> {
 
     fn served(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
         let mut reader = None;
-        if let Some(to) = self.blocked.remove((sequence, position)) {
+        if let Some(BlockedRequest { to, encoded }) = self.blocked.remove((sequence, position)) {
             reader = to.client.replies.borrow_mut().take_tracked(to.ticket).then_some(to.client.id);
             to.client.record_write(self.index);
-            self.send_outcome(&to, &outcome);
+            let flags = RequestFlags { may_block: true, is_tracked: reader.is_some() };
+            self.kept_request = encoded;
+            self.send_outcome(&to, &outcome, flags);
         }
         self.finish_tracking(reader);
     }

@@ -42,10 +42,17 @@ pub(super) const fn is_cleanup(ticket: u64) -> bool {
     ticket >= UNBLOCK_TICKET
 }
 
+/// A request of this node that is blocked on keys.
+pub(super) struct BlockedRequest {
+    pub(super) to: ReplyTo,
+    /// On a shard, the encoded request, unless this node has seen it only in a snapshot.
+    pub(super) encoded: Vec<u8>,
+}
+
 /// The requests of this node that are blocked on keys.
 #[derive(Default)]
 pub(super) struct BlockedRequests {
-    requests: BTreeMap<RequestId, ReplyTo>,
+    requests: BTreeMap<RequestId, BlockedRequest>,
     /// The closed connections that hold a job, each with the time at which to return it.
     job_holders: VecDeque<(Duration, Rc<Client>)>,
 }
@@ -53,7 +60,7 @@ pub(super) struct BlockedRequests {
 impl BlockedRequests {
     /// Records that the state machine has blocked a request. If the connection has closed, a
     /// request to unblock it is already in flight.
-    pub(super) fn insert(&mut self, request: RequestId, to: ReplyTo) {
+    pub(super) fn insert(&mut self, request: RequestId, to: ReplyTo, encoded: Vec<u8>) {
         if to.client.is_closed() {
             return;
         }
@@ -62,23 +69,27 @@ impl BlockedRequests {
         if to.client.replies.borrow().drops_replies() {
             to.close_without_reply();
         }
-        self.requests.insert(request, to);
+        to.client.replies.borrow_mut().charge_request(encoded.len());
+        self.requests.insert(request, BlockedRequest { to, encoded });
     }
 
-    /// Removes a request that is no longer blocked, and returns the destination of its reply.
-    pub(super) fn remove(&mut self, request: RequestId) -> Option<ReplyTo> {
-        self.requests.remove(&request).inspect(|to| to.client.block_state.unblock_from_keys())
+    /// Removes a request that is no longer blocked.
+    pub(super) fn remove(&mut self, request: RequestId) -> Option<BlockedRequest> {
+        self.requests.remove(&request).inspect(|BlockedRequest { to, encoded }| {
+            to.client.block_state.unblock_from_keys();
+            to.client.replies.borrow_mut().release_request(encoded.len());
+        })
     }
 
     /// Closes the connections of all blocked clients.
     pub(super) fn close_all(&self) {
-        self.requests.values().for_each(ReplyTo::close_without_reply);
+        self.requests.values().for_each(|it| it.to.close_without_reply());
     }
 
     /// Closes a client's connection after the log has cancelled its blocked command, if it had one.
     pub(super) fn cancel(&mut self, client: &Client) {
-        if let Some(to) = client.block_state.blocked_request().and_then(|it| self.remove(it)) {
-            to.close_without_reply();
+        if let Some(it) = client.block_state.blocked_request().and_then(|it| self.remove(it)) {
+            it.to.close_without_reply();
         }
     }
 }
@@ -192,13 +203,13 @@ impl Replica {
             self.machine.blocked_requests(self.node_id(), self.incarnation()).into_iter().collect();
         for &(sequence, position) in &still_blocked {
             if let Some(to) = self.proposals.take_owner(sequence, position) {
-                self.blocked.insert((sequence, position), to);
+                self.blocked.insert((sequence, position), to, Vec::new());
             }
         }
         let requests = std::mem::take(&mut self.blocked.requests).into_iter();
         let (kept, lost) = requests.partition(|(request, _)| still_blocked.contains(request));
         self.blocked.requests = kept;
-        lost.into_values().for_each(|to| report_lost_reply(clients, &to));
+        lost.into_values().for_each(|it| report_lost_reply(clients, &it.to));
     }
 
     /// Logs the end of each closed connection whose scripts are suspended. This cannot be done when

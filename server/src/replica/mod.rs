@@ -60,6 +60,7 @@ pub(crate) use rdb_save::RdbSaves;
 pub(crate) use scrub::Scrubber;
 pub(crate) use startup::Startup;
 pub(crate) use wait::DeferredCommands;
+pub(crate) use writes::RefusedRequest;
 
 use blocked::BlockedRequests;
 use early_messages::EarlyMessages;
@@ -104,8 +105,8 @@ pub(crate) struct Replica {
     snapshots: Snapshots,
     /// Applied transactions whose node-local commands have yet to run.
     transactions: Vec<AppliedTransaction>,
-    /// The requests that the state machine has refused because of their slot, each with that slot.
-    refused: Vec<(ReplyTo, u16)>,
+    /// The requests that the state machine has refused because of their slot.
+    refused: Vec<RefusedRequest>,
     /// No flush was applied after this Unix time in milliseconds.
     last_flush_ms: u64,
     /// Notified when deleted values remain to be freed.

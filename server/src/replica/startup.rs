@@ -219,8 +219,7 @@ impl Startup {
         }
         // A recovered configuration shard must not change old definitions, which would then spread.
         let is_shared = |layout: &Layout| {
-            layout.needs_repair()
-                || layout.local_index().is_some_and(|it| it != CONFIGURATION_SHARD)
+            !layout.is_serving() || layout.local_index().is_some_and(|it| it != CONFIGURATION_SHARD)
         };
         if !changes.is_empty() && replica.machine.shard().is_some_and(is_shared) {
             self.shared_changes = SharedChanges::Due(start_config(None, changes));

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::shard::{Layout, Shard};
 use steadfast_replication::transport::shard::ShardId;
 
@@ -116,6 +117,7 @@ impl Directory {
         let is_dialer = |at: &usize| self.id_of(*at) == peer && self.group_of(*at) == hello.from;
         let is_expected = self.local_group().as_ref() == Some(&hello.to);
         match self.others().find(is_dialer) {
+            Some(shard) if is_injected(Canary::NameIsIdentity) => Admission::Accept(shard),
             Some(shard) if !self.knows_node(shard, &hello.node) => Admission::OtherAddress,
             Some(shard) if is_expected => Admission::Accept(shard),
             _ => Admission::OtherGroup,
@@ -126,10 +128,12 @@ impl Directory {
         let statuses = self.reports_of(shard).map(|(_, status)| status);
         let reported = statuses.chain(self.last_known.get(&shard)).flat_map(|it| &it.nodes);
         let recorded = decode_nodes(&self.shards[shard].nodes);
-        reported.chain(&recorded).filter(|it| it.id == node.id).any(|it| {
-            // A member that had not started yet was recorded without its addresses.
-            it.host == node.host && (it.announced == node.announced || cluster_port(it).is_none())
-        })
+        is_injected(Canary::ShardAddressUnchecked)
+            || reported.chain(&recorded).filter(|it| it.id == node.id).any(|it| {
+                // A member that had not started yet was recorded without its addresses.
+                it.host == node.host
+                    && (it.announced == node.announced || cluster_port(it).is_none())
+            })
     }
 
     /// Remembers the addresses in the status of a node that has refused a link.

@@ -86,6 +86,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker("backup"),
     checker("undo"),
     checker("one-owner"),
+    checker("identity"),
     checker("definitions"),
     checker("conservation"),
     checker("moves-end"),

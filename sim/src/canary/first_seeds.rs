@@ -31,7 +31,6 @@ const FIRST_SEEDS: &[(&str, u64)] = &[
     ("restore-loses-sequences", 63),
     ("joint-consensus-skipped", 44),
     ("flush-during-move", 30),
-    ("revision-lead-not-recorded", 48),
 ];
 
 impl CanarySpec {

@@ -829,7 +829,11 @@ pub const ALL: &[CanarySpec] = &[
     moves::INDEX_NOT_RESERVED,
     moves::SEARCH_IGNORES_SLOTS,
     moves::RECOVERED_SERVES,
-    moves::LEAD_NOT_RECORDED,
+    moves::RETRIES_REVERSED,
+    moves::LOST_TOKENS_IGNORED,
+    moves::NAME_IS_IDENTITY,
+    moves::ADDRESS_UNCHECKED,
+    moves::REPLACED_SERVES,
     CanarySpec::new(
         "input-leaks",
         InjectedBug::Product(Canary::InputLeaks),

@@ -191,10 +191,42 @@ pub(super) const RECOVERED_SERVES: CanarySpec = CanarySpec::new(
 )
 .found_in("shard-recovery", 40);
 
-pub(super) const LEAD_NOT_RECORDED: CanarySpec = CanarySpec::new(
-    "revision-lead-not-recorded",
-    InjectedBug::Product(Canary::RevisionLeadNotRecorded),
-    "a shard does not record how far its revision is ahead of its log time",
+pub(super) const RETRIES_REVERSED: CanarySpec = CanarySpec::new(
+    "retries-reversed",
+    InjectedBug::Product(Canary::RetriesReversed),
+    "after an aborted move, a node proposes the refused requests again in reverse order",
+    &["durability", "replies"],
+)
+.found_in("moves", 100);
+
+pub(super) const LOST_TOKENS_IGNORED: CanarySpec = CanarySpec::new(
+    "lost-tokens-ignored",
+    InjectedBug::Product(Canary::LostTokensIgnored),
+    "a shard that takes over from a lost group continues with the fencing tokens that it knows",
     &["fence"],
 )
 .found_in("shard-recovery", 100);
+
+pub(super) const NAME_IS_IDENTITY: CanarySpec = CanarySpec::new(
+    "name-is-identity",
+    InjectedBug::Product(Canary::NameIsIdentity),
+    "a recovered copy is not detached, and other shards accept it because of its name",
+    &["identity"],
+)
+.found_in("shard-recovery", 40);
+
+pub(super) const ADDRESS_UNCHECKED: CanarySpec = CanarySpec::new(
+    "shard-address-unchecked",
+    InjectedBug::Product(Canary::ShardAddressUnchecked),
+    "a shard accepts a node of another shard at any address",
+    &["identity"],
+)
+.found_in("shard-recovery", 40);
+
+pub(super) const REPLACED_SERVES: CanarySpec = CanarySpec::new(
+    "replaced-group-serves",
+    InjectedBug::Product(Canary::ReplacedGroupServes),
+    "a group keeps serving after it has learnt that it was replaced or given up",
+    &["identity"],
+)
+.found_in("shard-recovery", 40);

@@ -3,7 +3,8 @@
 //!
 //! * An acknowledged write is in the log exactly once, and a rejected one was not applied.
 //! * Each reply equals the model's.
-//! * The log order respects real time and the order of each connection.
+//! * The log order respects real time and the order of each connection. A request that a shard has
+//!   refused may be logged again, but not behind a later one of its connection for the same slot.
 //! * A read that bypassed the log matches some state in a range. The range starts at the last state
 //!   acknowledged before the read began, and ends at the last state applied when the read returned.
 //!   The same holds for no-op writes, and for all reads of a transaction together.
@@ -15,7 +16,7 @@ use super::log_time::{self, ClockModel};
 use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::Value;
-use crate::history::{ConnectionId, Operation, Outcome};
+use crate::history::{ConnectionId, Operation, Outcome, Request};
 use crate::model::{ExecutedRequest, Model, TimeWindow, fields, is_disconnect, is_expected_reply};
 
 /// Checks a run against the log. With bounded clocks, it also checks key expiry against real time.
@@ -86,7 +87,7 @@ fn check_operations(
     for (connection, indexes) in &connections {
         let logged = executed.get(connection).map(Vec::as_slice).unwrap_or_default();
         let sent: Vec<&Operation> = indexes.iter().filter_map(|at| operations.get(*at)).collect();
-        match align(&sent, logged, prefers_last) {
+        match align(&sent, &merge_retries(&sent, logged), prefers_last) {
             Ok(found) => {
                 for (at, position) in indexes.iter().zip(found) {
                     if let Some(slot) = positions.get_mut(*at) {
@@ -128,6 +129,36 @@ fn last_send_times(
 }
 
 // Matching operations to logged requests.
+
+/// Gives each request that a gateway has proposed again the place of its refused attempt.
+fn merge_retries(sent: &[&Operation], logged: &[ExecutedRequest]) -> Vec<ExecutedRequest> {
+    let slots = |it: &ExecutedRequest| Request::Transaction(it.calls.clone()).slots();
+    let (mut merged, mut refused) = (Vec::<ExecutedRequest>::new(), BTreeSet::<usize>::new());
+    for request in logged {
+        let is_earlier_attempt = |at: &usize| {
+            let spans_both = |it: &&Operation| {
+                let has_waited = request.at.0 <= it.applied_at_return
+                    || matches!(it.outcome, Outcome::Unknown(_));
+                it.request.calls() == request.calls
+                    && it.applied_at_invocation < merged[*at].at.0
+                    && has_waited
+            };
+            let overtakes =
+                |it: &ExecutedRequest| !it.is_refused && !slots(it).is_disjoint(&slots(request));
+            merged[*at].calls == request.calls
+                && sent.iter().any(spans_both)
+                && !merged[*at..].iter().any(overtakes)
+        };
+        let at = refused.iter().copied().find(is_earlier_attempt).unwrap_or(merged.len());
+        merged.splice(at..merged.len().min(at + 1), [request.clone()]);
+        if request.is_refused {
+            refused.insert(at)
+        } else {
+            refused.remove(&at)
+        };
+    }
+    merged
+}
 
 /// Checks whether a logged request matches this operation. On a mismatch, returns the name of the
 /// violated check.

@@ -41,7 +41,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
 
 /// A redirect is not temporary. It does not close the connection, because Redis sends it too.
 fn is_temporary(error: &str) -> bool {
-    matches!(error.split(' ').next(), Some("TRYAGAIN" | "BUSY" | "LOADING"))
+    matches!(error.split(' ').next(), Some("TRYAGAIN" | "BUSY" | "LOADING" | "OOM"))
 }
 
 fn frees_space(request: &Request) -> bool {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::base::Violation;
 use crate::history::value::{Value, slices};
-use crate::history::{ConnectionId, MOVE_ABORTED, MOVE_DELAYED, Operation, Outcome};
+use crate::history::{ConnectionId, MOVE_DELAYED, Operation, Outcome};
 use crate::plan::{CutFrom, Fault, Plan};
 use crate::trace::readable;
 
@@ -47,7 +47,7 @@ fn listings(operations: &[Operation]) -> impl Iterator<Item = &Operation> {
 fn may_have_run(operation: &Operation) -> bool {
     let Outcome::NotApplied(error) = &operation.outcome else { return true };
     matches!(operation.request.name(), b"BLPOP" | b"BRPOP")
-        && ["MOVED", MOVE_DELAYED, MOVE_ABORTED].iter().any(|start| error.starts_with(start))
+        && (error.starts_with("MOVED") || error.starts_with(MOVE_DELAYED))
 }
 
 fn check_jobs(operations: &[Operation]) -> Option<String> {

@@ -257,8 +257,6 @@ pub const CLOSED_AT_STALE_READ: &str = "connection closed at the stale read";
 
 /// The error for a request whose slot has been moving for too long.
 pub const MOVE_DELAYED: &str = "TRYAGAIN the hash slot is moving";
-/// The start of the error for a request that a move has ended before it was aborted.
-pub const MOVE_ABORTED: &str = "TRYAGAIN a move of the hash slot was aborted";
 
 /// Returns whether an error says that a shard does not serve the slots of a request.
 pub fn is_routing_error(error: &str) -> bool {

@@ -102,7 +102,7 @@ impl Model {
             [b"CLUSTER", b"MERGE", _] if !is_late => {
                 self.moves.join(self.position.0, SlotSet::default());
             }
-            [b"CLUSTER", ..] => {}
+            [b"CLUSTER" | b"FENCEFLOOR", ..] => {}
             _ if self.shard.name.is_none() || !needs_all_shards(call) => return false,
             [b"QUEUE", ..] if !is_late => drop(self.command(call)),
             [b"ACL", ..] if !is_late => self.moves.change_users(),

@@ -87,6 +87,8 @@ pub struct ExecutedRequest {
     /// The index of the entry that completed the request. This is a later entry if the request
     /// blocked.
     pub completed_at: u64,
+    /// Whether a shard has refused the request because of its slot, or has ended its wait for a move.
+    pub is_refused: bool,
 }
 
 impl ExecutedRequest {
@@ -354,6 +356,7 @@ impl Model {
                 calls,
                 reply: None,
                 completed_at: self.position.0,
+                is_refused: false,
             };
             if let Some(reference) = &self.reference {
                 done.reply = reference.borrow().reply((proposal.node, proposal.sequence, position));
@@ -366,7 +369,8 @@ impl Model {
                 executed.push(done);
                 continue;
             }
-            if is_late || self.is_refused(&request, &done.calls) {
+            done.is_refused = !is_late && self.is_refused(&request, &done.calls);
+            if is_late || done.is_refused {
                 executed.push(done);
             } else if let Some(id) = request.once {
                 self.run_once(id, &request.body, done, executed);
@@ -398,6 +402,7 @@ impl Model {
             | Control::ClearCapacity(_)
             | Control::Announce(_)
             | Control::Configure(_)
+            | Control::RaiseRevision(_)
             | Control::SetShardNodes(_) => {}
             Control::Settle(_) => unreachable!("it is executed like a request of its session"),
         }

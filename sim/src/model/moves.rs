@@ -177,9 +177,11 @@ impl Model {
 
     fn freeze(&mut self, mut batch: Batch, executed: &mut Vec<ExecutedRequest>) {
         let slots = batch.slots();
+        let first = executed.len();
         self.remove_waiters(executed, |request| {
             Request::Transaction(request.calls.clone()).slots().iter().any(|it| slots.contains(it))
         });
+        executed[first..].iter_mut().for_each(|request| request.is_refused = true);
         let deliveries = self.take_jobs(&slots);
         let mut items = self.items.clone();
         items.retain(|name, _| slots.contains(&slot_of_item(name)));

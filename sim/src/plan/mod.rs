@@ -27,7 +27,9 @@ pub use fault::{
 };
 pub use injected_bug::InjectedBug;
 pub use mix::{EXPIRY_COMMANDS, REGISTER_COMMANDS, WorkloadKind, WorkloadMix};
-pub use shard::{LAST_SLOT, Layout, PlannedRecovery, PlannedShard, key_in_slot, shard_name};
+pub use shard::{
+    Copies, LAST_SLOT, Layout, PlannedRecovery, PlannedShard, Remedy, key_in_slot, shard_name,
+};
 pub use validate::PlanError;
 
 /// The number of clients in a connection storm that request large replies and never read them. They

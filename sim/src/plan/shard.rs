@@ -33,8 +33,36 @@ pub struct PlannedShard {
 pub struct PlannedRecovery {
     /// The time of the outage, unless the run ends earlier.
     pub outage_ms: u64,
-    /// The number of each lost shard, and the time of the state to which it is recovered.
-    pub shards: Vec<(usize, u64)>,
+    /// The number of each lost shard, and what the operator does about it.
+    pub lost: Vec<(usize, Remedy)>,
+    /// Whether the new groups get new hosts, and the old nodes start again once they are replaced.
+    pub old_nodes_return: bool,
+    /// What the operator starts on other hosts, beside the deployment.
+    pub copies: Option<Copies>,
+}
+
+/// What an operator does about a lost shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Remedy {
+    /// Recovers its state at this time in milliseconds, and attaches that.
+    Recover(u64),
+    /// Attaches an empty group.
+    StartEmpty,
+    /// Lets the configuration shard take its slots.
+    GiveUp,
+}
+
+/// Copies that run with the secrets of the deployment, and with other users and settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Copies {
+    /// A copy of the disk of the first node of this shard.
+    Plain(usize),
+    /// This shard, recovered to its state at this time in milliseconds.
+    Recovered(usize, u64),
+    /// All shards, recovered to this time in milliseconds and attached as a new deployment.
+    Drill(u64),
 }
 
 /// The Raft groups of a run, which are numbered from 0.
@@ -177,6 +205,12 @@ pub(super) fn invalid_reason(plan: &Plan) -> Option<String> {
         return Some(
             "`recovery` needs the workload `shard-search`, and excludes faults".to_owned(),
         );
+    }
+    let mut lost = header.recovery.iter().flat_map(|it| &it.lost);
+    if lost
+        .any(|(shard, remedy)| *shard >= shards.len() || (*shard, *remedy) == (0, Remedy::GiveUp))
+    {
+        return Some("`recovery` names an unknown shard, or gives up the first one".to_owned());
     }
     let Some(last) = shards.last() else {
         let kind = kinds().find(|kind| WorkloadKind::ONLY_SHARDED.contains(kind))?;

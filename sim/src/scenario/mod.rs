@@ -672,7 +672,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "shard-recovery",
-        description: "shards lose their disks, and are recovered to a state before some moves",
+        description: "shards are lost and replaced after moves, old nodes return, and copies start",
         plan: shard::recovery,
     },
 ];

@@ -5,8 +5,8 @@
 use super::{production, swarm};
 use crate::base::rng::SimRng;
 use crate::plan::{
-    CutDirection, CutFrom, Fault, FaultClass, LAST_SLOT, MoveStep, Plan, PlanHeader, PlannedFault,
-    PlannedRecovery, PlannedShard, Target, Trigger, WorkloadKind,
+    Copies, CutDirection, CutFrom, Fault, FaultClass, LAST_SLOT, MoveStep, Plan, PlanHeader,
+    PlannedFault, PlannedRecovery, PlannedShard, Remedy, Target, Trigger, WorkloadKind,
 };
 
 const HOUR_MS: i64 = 3_600_000;
@@ -131,8 +131,8 @@ pub(super) fn late_steps(seed: u64) -> Plan {
     plan
 }
 
-/// Returns a plan with moves, after which one or both of the first two shards are recovered. A third
-/// shard is often added and removed. Odd seeds have full caches.
+/// Returns a plan with moves, after which the first two shards may be lost, and copies may start. A
+/// third shard is often added and removed. Odd seeds have full caches.
 pub(super) fn recovery(seed: u64) -> Plan {
     let mut rng = SimRng::new(seed, "shard recovery");
     let sizes = rng.pick(&[[1, 1], [1, 1], [1, 3], [3, 1]]);
@@ -149,12 +149,28 @@ pub(super) fn recovery(seed: u64) -> Plan {
     // The clients continue after the third shard has left.
     header.steps = (1..=header.clients).map(|number| (format!("c{number}"), 250)).collect();
     let outage_ms = rng.between(LINKED_MS + 1000, header.heal_ms + 2000);
-    let lost = rng.pick::<&[usize]>(&[&[0], &[1], &[0, 1]]).iter().map(|shard| {
-        // A short loss ends between the steps of the last batch.
+    // A short loss ends between the steps of the last batch.
+    let [first_ms, second_ms, copy_ms] = [(); 3].map(|()| {
         let loss_ms_max = rng.pick(&[50, 300, outage_ms - LINKED_MS]);
-        (*shard, outage_ms - rng.below(loss_ms_max))
+        outage_ms - rng.below(loss_ms_max)
     });
-    header.recovery = Some(PlannedRecovery { outage_ms, shards: lost.collect() });
+    let (first, second) = ((0, Remedy::Recover(first_ms)), (1, Remedy::Recover(second_ms)));
+    let lost = match rng.below(12) {
+        0..2 => Vec::new(),
+        2 => vec![first],
+        3 => vec![second],
+        4..6 => vec![first, second],
+        6 => vec![(0, Remedy::StartEmpty), second],
+        7 => vec![(rng.below(2) as usize, Remedy::StartEmpty)],
+        8..10 => vec![(1, Remedy::GiveUp)],
+        _ => vec![first, (1, rng.pick(&[Remedy::GiveUp, Remedy::StartEmpty]))],
+    };
+    let copied = rng.below(2) as usize;
+    let copies =
+        [Copies::Plain(copied), Copies::Recovered(copied, copy_ms), Copies::Drill(copy_ms)];
+    let copies = (lost.is_empty() || rng.chance(30)).then(|| rng.pick(&copies));
+    let old_nodes_return = rng.chance(50);
+    header.recovery = Some(PlannedRecovery { outage_ms, lost, old_nodes_return, copies });
     if rng.chance(70) {
         set_clocks_apart(&mut plan, &mut rng);
     }

@@ -28,6 +28,7 @@ mod queues;
 mod random;
 pub mod registers;
 mod reliable_queues;
+pub mod replacement;
 mod search;
 mod settings;
 pub mod shard;

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use steadfast_core::shard::{Layout, SlotSet};
+use steadfast_core::shard::{Layout, REVISION_MARGIN, SlotSet};
 use tokio::time::sleep;
 
 use super::operator::{RETRY_INTERVAL, query};
@@ -23,6 +23,10 @@ use crate::plan::{LAST_SLOT, PlanHeader, WorkloadKind, shard_name};
 
 /// The slots of a move are those of some of this many latest requests.
 const RECENT_REQUESTS: usize = 40;
+/// How often the operator raises the fencing tokens of a shard before a recovery, and by how much. The
+/// sum stays below the margin that the successor of a lost shard adds (known problem `lost-shard`).
+const FLOORS_MAX: u64 = 9;
+const FLOOR_STEP: u64 = REVISION_MARGIN / 12;
 
 struct Operator {
     recorder: Recorder,
@@ -49,7 +53,12 @@ pub async fn move_slots(
         operator.add(shard).await;
     }
     let pause_ms = operator.rng.pick(&[50, 200, 600]);
+    let mut floors = if header.recovery.is_some() { FLOORS_MAX } else { 0 };
     while !operator.shared.borrow().healed {
+        if floors > 0 && operator.rng.below(2000) < pause_ms {
+            floors -= 1;
+            operator.raise_tokens().await;
+        }
         operator.start_move().await;
         sleep(Duration::from_millis(operator.rng.between(1, pause_ms))).await;
     }
@@ -95,6 +104,15 @@ impl Operator {
                 sleep(RETRY_INTERVAL).await;
             }
         }
+    }
+
+    /// Sends `FENCEFLOOR` to a random shard, as an import does.
+    async fn raise_tokens(&mut self) {
+        let shard = self.rng.below(self.recorder.layout.owners().len() as u64) as usize;
+        let last =
+            self.recorder.observations[shard].borrow().log.values().last().map(|it| it.revision);
+        let floor = (last.unwrap_or(0) + FLOOR_STEP).to_string();
+        self.send(shard, &argv([b"FENCEFLOOR", floor.as_bytes()])).await;
     }
 
     /// Gives the map of the shard `from` to the shard `to`.

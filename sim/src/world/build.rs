@@ -97,7 +97,7 @@ impl World<'_> {
         plan: &Plan,
         recorder: &Recorder,
         bug: Option<InjectedBug>,
-        configure: fn(u64, &Plan) -> Config,
+        configure: impl Fn(u64, &Plan) -> Config,
     ) -> Self {
         let header = &plan.header;
         let mut sim = network(header);

@@ -137,7 +137,7 @@ impl FinishedRun<'_> {
 
     fn without_expected_refusals(&self, operations: &[Operation]) -> Vec<Operation> {
         let is_expected = |operation: &Operation| {
-            shard::is_expected_refusal(operation, &self.shards)
+            shard::is_expected_refusal(operation, operations, &self.shards)
                 || !self.plan.faults.is_empty()
                     && shard::has_met_delayed_batch(operation, &self.shards)
         };

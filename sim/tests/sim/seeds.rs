@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use steadfast_core::machine::StateMachine;
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_sim::base::fault_counts::{BATCHES_ABORTED, BATCHES_MOVED, FaultCounts};
-use steadfast_sim::plan::{Fault, FileClass, InjectedBug, PlannedFault, Target, Trigger};
+use steadfast_sim::plan::{
+    Copies, Fault, FileClass, InjectedBug, PlannedFault, PlannedRecovery, Remedy, Target, Trigger,
+};
 use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
 use steadfast_sim::trace::{Actor, EventKind};
@@ -60,10 +62,25 @@ fn slots_move_and_batches_are_aborted() {
     assert!(counts.get(BATCHES_MOVED) > 10 && counts.get(BATCHES_ABORTED) > 0, "{counts:?}");
 }
 
-/// In this seed, both remaining shards forget that the third was removed.
+/// The recovered shard merges the layout of any group that dials it, and the copy is one of them.
+#[test]
+fn plain_copy_does_not_take_over_while_another_shard_is_replaced() {
+    let mut plan = scenario::find("shard-recovery").expect("the scenario exists").plan(20);
+    let recovery = plan.header.recovery.as_mut().expect("the plan has a recovery");
+    recovery.lost = vec![(1, Remedy::Recover(recovery.outage_ms))];
+    (recovery.old_nodes_return, recovery.copies) = (false, Some(Copies::Plain(0)));
+    assert_eq!(simulate(&plan, None).violations, []);
+}
+
+/// Both remaining shards are recovered to a time before the third was removed.
 #[test]
 fn recovered_shards_agree_on_their_slots() {
-    assert_eq!(run_scenario("shard-recovery", 32, None).violations, []);
+    let mut plan = scenario::find("shard-recovery").expect("the scenario exists").plan(32);
+    let lost = [0, 1].map(|shard| (shard, Remedy::Recover(5000))).to_vec();
+    let outage_ms = plan.header.heal_ms + 2000;
+    plan.header.recovery =
+        Some(PlannedRecovery { outage_ms, lost, old_nodes_return: true, copies: None });
+    assert_eq!(simulate(&plan, None).violations, []);
 }
 
 #[test]

@@ -311,6 +311,8 @@ pub struct Request<'a> {
     pub latest: UnixMillis,
     /// The action to perform.
     pub body: RequestBody<'a>,
+    /// The whole request as it is in its batch.
+    pub encoded: &'a [u8],
 }
 
 // ---- encoding ----
@@ -618,7 +620,9 @@ impl<'a> EntryReader<'a> {
     #[inline(always)]
     #[allow(clippy::inline_always)] // measurably faster
     fn request(&mut self) -> Result<Request<'a>, EntryError> {
+        let start = self.rest;
         let mut body = EntryReader { rest: self.bytes()? };
+        let encoded = &start[..start.len() - self.rest.len()];
         let (mut kind, mut principal, mut password, mut once) = (body.u8()?, None, None, None);
         let mut no_touch = false;
         // Most requests are plain commands or transactions.
@@ -655,7 +659,8 @@ impl<'a> EntryReader<'a> {
             other => return Err(EntryError::UnknownRequest(other)),
         };
         body.end()?;
-        Ok(Request { principal, password, once, no_touch, client, latest, body: request_body })
+        let body = request_body;
+        Ok(Request { principal, password, once, no_touch, client, latest, body, encoded })
     }
 
     /// Reads the settings and users of a bootstrap operation.

@@ -138,7 +138,7 @@ fn admit_other_command(
 pub(super) fn begin_change(state: &mut State) -> Result<()> {
     let Some(layout) = state.shard() else { return Ok(()) };
     match layout.local_index() {
-        _ if layout.is_detached() => layout.check_not_repairing(),
+        _ if layout.is_detached() => layout.check_serving(),
         Some(CONFIGURATION_SHARD) => {
             raise_version(state);
             Ok(())
@@ -175,6 +175,13 @@ pub(super) fn name(state: &mut State, name: &str) -> Result<()> {
 /// Applies [`Control::SetShardNodes`].
 pub(super) fn set_nodes(state: &mut State, nodes: &str) -> Result<()> {
     update_layout(state, |layout, _| layout.with_nodes(nodes).ok_or(ReplyError::SYNTAX))
+}
+
+/// Applies [`Control::RaiseRevision`].
+pub(super) fn follow_revision(state: &mut State, floor: u64) -> Result<()> {
+    state.shard().ok_or(NOT_A_SHARD)?;
+    moves::raise_revision(state, floor);
+    Ok(())
 }
 
 /// Applies [`Control::InstallDefinitions`].

@@ -81,7 +81,7 @@ pub(super) fn with_plan(layout: &Layout, arguments: &[&[u8]]) -> Result<Layout> 
     if slots.is_empty() {
         return Ok(layout.with(|record| stop_running_plan(record, "it was stopped")));
     }
-    layout.check_not_repairing()?;
+    layout.check_serving()?;
     let target = layout.position_of(target).filter(|at| layout.others().any(|it| it == *at));
     let target = target.ok_or(INVALID_TARGET)? as u32;
     if running.is_some() || layout.outgoing().is_some() {
@@ -121,7 +121,9 @@ fn check_no_load(state: &State) -> StepResult {
 /// Detaches a recovered shard from its deployment, in which its old group may still be running.
 pub(in crate::machine) fn detach(state: &mut State) {
     if state.shard().is_some_and(|layout| layout.local_index().is_some() && !layout.is_removed()) {
-        change_layout(state, |layout| layout.set_state(ShardState::Detached));
+        let is_trusted = is_injected(Canary::NameIsIdentity);
+        let next = if is_trusted { ShardState::Repairing } else { ShardState::Detached };
+        change_layout(state, |layout| layout.set_state(next));
         state.commit();
     }
 }
@@ -163,7 +165,7 @@ impl Executor<'_> {
             {
                 self.repair(revision, open_number);
             }
-            _ if layout.needs_repair() => return Err(MoveFailure::Repairing),
+            _ if !layout.is_serving() => return Err(MoveFailure::Repairing),
             MoveStep::Stage(Stage { batch, .. }) | MoveStep::Activate(batch)
                 if !batch.is_valid() =>
             {
@@ -417,10 +419,7 @@ fn assert_invariants(state: &State) {
             "numbers are not reused"
         );
         let is_owned = batch.slots().all(|slot| layout.owner_of(slot) == local);
-        assert!(
-            is_owned || layout.needs_repair(),
-            "the source owns its slots until the batch ends"
-        );
+        assert!(is_owned || !layout.is_serving(), "the source owns its slots until the batch ends");
     }
     let (phase, count) = (layout.incoming().map(|it| it.phase()), part_count(Side::Incoming));
     let has_its_parts =
@@ -452,13 +451,11 @@ fn time_shift(batch: &Batch) -> i64 {
 }
 
 /// Raises the revision to at least `floor`, and records how far it is ahead of log time. Otherwise a
-/// recovery would reuse fencing tokens.
+/// node that has lost its last entries would reuse fencing tokens.
 pub(super) fn raise_revision(state: &mut State, floor: u64) {
     state.raise_revision(floor.min(i64::MAX as u64));
     let lead = state.revision.saturating_sub(state.revision_of_log_time());
-    if !is_injected(Canary::RevisionLeadNotRecorded) {
-        change_layout(state, |layout| layout.revision_lead = layout.revision_lead.max(lead));
-    }
+    change_layout(state, |layout| layout.revision_lead = layout.revision_lead.max(lead));
 }
 
 /// Returns a revision that is higher than that of any earlier `WATCH`, and no higher than that of a
@@ -584,7 +581,7 @@ fn record_failure(plan: &mut MovePlan, slots: Range<u16>, failure: MoveFailure) 
 fn discard(state: &mut State, layout: &Layout, source: u32, number: u64) {
     let is_ended = |it: Batch| it.source == source && it.number <= number;
     // Until a repair has decided, the batch may be the only copy of keys that this shard had activated.
-    if layout.incoming().is_some_and(is_ended) && !layout.needs_repair() {
+    if layout.incoming().is_some_and(is_ended) && layout.is_serving() {
         delete_batch(state, Side::Incoming);
         change_layout(state, |layout| layout.incoming = None);
     }

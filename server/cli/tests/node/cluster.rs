@@ -1,6 +1,7 @@
 //! Tests on three-node clusters of real processes: failover without client errors, the errors
 //! returned by a node in a minority, and bootstrapping only once.
 
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, thread};
 
@@ -8,7 +9,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Disk as _;
 use steadfast_server::os::FileDisk;
 
-use crate::harness::{Client, Node, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, query, wait_for, wait_for_log};
 use crate::three_nodes::{Cluster, increment_until_stopped};
 
 #[test]
@@ -262,4 +263,39 @@ fn copied_directory_needs_adopt_copy() {
     }
     cluster.nodes[0].restart();
     drop(cluster.nodes[0].client());
+}
+
+/// The copies have the secret of the running cluster, and another password. The last one dials that cluster.
+#[test]
+fn plain_copies_beside_a_cluster_change_neither_its_addresses_nor_its_users() {
+    let (cluster, dir) = (Cluster::start(&[]), TempDir::new());
+    let describe = |node: &Node| {
+        let users = query(&mut node.client(), "ACL LIST");
+        let member = |id| node.info(&format!("raft_member_{id}")).expect("it has three members");
+        let address = |member: String| member["peer=".len()..].split(',').next().map(str::to_owned);
+        ([1, 2, 3].map(member).map(|it| address(it).expect("it has an address")), users)
+    };
+    let start_copy = |id: usize, name: &str, addresses: &[String; 3], expected: &str| {
+        let [path, log] = ["data", "log"].map(|it| dir.path().join(format!("{name}{id}-{it}")));
+        let copied =
+            Command::new("cp").arg("-R").args([cluster.dirs[id - 1].path(), &path]).status();
+        assert!(copied.expect("cp runs").success());
+        let [first, second, third] = addresses;
+        let (members, log) = (format!("1={first},2={second},3={third}"), log.display().to_string());
+        let flags = format!(
+            "--node-id {id} --cluster {members} --adopt-copy --requirepass copy --logfile {log}"
+        );
+        (Node::start(&path, &flags.split(' ').collect::<Vec<_>>()), log, expected.to_owned())
+    };
+    cluster.assert_equal();
+    let before = describe(&cluster.nodes[1]);
+    let [new, mut mixed] =
+        [[(); 3].map(|()| format!("127.0.0.1:{}", free_port())), before.0.clone()];
+    mixed[0] = format!("127.0.0.1:{}", free_port());
+    let mut copies: Vec<_> =
+        (1..=3).map(|id| start_copy(id, "all", &new, "Ready to accept")).collect();
+    copies.push(start_copy(1, "one", &mixed, "`no-quorum`"));
+    copies.iter().for_each(|(_, log, expected)| drop(wait_for_log(log, expected)));
+    assert_eq!(query(&mut cluster.nodes[1].client(), "SET key 1"), "OK");
+    assert!(cluster.nodes[1..].iter().all(|node| describe(node) == before));
 }

@@ -124,15 +124,46 @@ fn source_serves_again_while_the_target_is_frozen() {
     wait_for("the batch is aborted", || {
         (query(&mut a, &format!("GET {key}")) == "kept").then_some(())
     });
-    // The second command must not overtake the retry of the first.
-    let replies = [next_reply(&mut worker), next_reply(&mut worker)];
-    assert!(replies.iter().all(|it| it.starts_with("-TRYAGAIN a move")), "{replies:?}");
-    wait_for("a retry is served", || {
-        (query(&mut worker, &format!("LLEN {list}")) == "0").then_some(())
-    });
+    // The pop blocks again, and the command behind it does not overtake it.
+    assert_eq!(query(&mut a, &format!("RPUSH {list} first")), "1");
+    assert_eq!(next_reply(&mut worker), format!("[{list} first]"));
+    assert_eq!(next_reply(&mut worker), "1");
     shards.nodes[1][0].signal("CONT");
     wait_for_move(&mut a);
     assert_eq!(query(&mut shards.client(1), &format!("GET {key}")), "kept");
+}
+
+#[test]
+fn pop_of_a_client_that_has_left_during_the_freeze_is_not_repeated() {
+    let shards = Shards::start(2, 1, &[]);
+    let (mut a, mut worker, list) = (shards.client(0), shards.client(0), shards.key(0, "list"));
+    worker.send(&["BLPOP", &list, "0"]).unwrap();
+    wait_for("the worker is blocked", || {
+        shards.nodes[0][0].info("blocked_clients").filter(|it| it == "1")
+    });
+    shards.nodes[1][0].pause();
+    assert_eq!(query(&mut a, "CLUSTER MOVESLOTS b 0"), "OK");
+    wait_for("the batch is frozen", || layout(&mut a).outgoing());
+    drop(worker);
+    assert_eq!(
+        [query(&mut a, &format!("RPUSH {list} job")), query(&mut a, &format!("LLEN {list}"))],
+        ["1"; 2]
+    );
+}
+
+#[test]
+fn write_that_is_logged_behind_the_freeze_is_applied_once_after_an_abort() {
+    let shards = Shards::start(2, 1, &[]);
+    let (mut a, key) = (shards.client(0), shards.key(0, "k"));
+    assert_eq!(query(&mut a, &format!("SET {key} 0")), "OK");
+    shards.nodes[1][0].pause();
+    // The node proposes the freeze once it has applied the plan, while these writes are on their way.
+    let writes = format!("INCR {key}\r\n").repeat(20_000);
+    a.send_raw(format!("CLUSTER MOVESLOTS b 0\r\n{writes}").as_bytes()).unwrap();
+    assert_eq!(next_reply(&mut a), "OK");
+    for count in 1..=20_000 {
+        assert_eq!(next_reply(&mut a), count.to_string());
+    }
 }
 
 #[test]

@@ -108,10 +108,10 @@ pub(crate) struct ReplyQueue {
     /// The number of pending slots and of read slots.
     pending: usize,
     reads: usize,
-    /// The memory used by waiting reads, by the EXEC plan, and by replies that are waiting for
-    /// earlier ones.
+    /// The memory used by waiting reads, by EXEC plans and copies of requests, and by replies that
+    /// are waiting for earlier ones.
     read_bytes: usize,
-    plan_bytes: usize,
+    request_bytes: usize,
     held_bytes: usize,
     /// An upper bound on the bytes of unsent invalidation messages.
     invalidation_bytes: usize,
@@ -276,6 +276,11 @@ impl ReplyQueue {
         self.recharge();
     }
 
+    /// Returns true if the client gets no further messages, because its connection is being closed.
+    pub(crate) fn is_muted(&self) -> bool {
+        self.has_flag(QueueFlags::MUTED)
+    }
+
     /// Sends no further messages.
     pub(crate) fn mute(&mut self) {
         self.state.insert(QueueFlags::MUTED);
@@ -333,7 +338,7 @@ impl ReplyQueue {
             ReplySlot::Pending { exec: None, .. } => self.pending += 1,
             ReplySlot::Pending { exec: Some(plan), .. } => {
                 self.pending += 1;
-                self.plan_bytes += plan.memory_bytes();
+                self.request_bytes += plan.memory_bytes();
             }
             ReplySlot::Read(read) => {
                 self.state.insert(match read.route {
@@ -355,9 +360,17 @@ impl ReplyQueue {
         self.first + self.slots.len() as u64
     }
 
-    /// Returns the ticket of the first slot, if there is one.
-    pub(crate) fn first_outstanding(&self) -> Option<u64> {
-        (!self.slots.is_empty()).then_some(self.first)
+    /// Charges `bytes` for the copy of a request, at most until no reply is outstanding.
+    pub(crate) fn charge_request(&mut self, bytes: usize) {
+        if bytes > 0 {
+            self.request_bytes += bytes;
+            self.recharge();
+        }
+    }
+
+    /// Ends a charge of [`Self::charge_request`].
+    pub(crate) fn release_request(&mut self, bytes: usize) {
+        self.request_bytes = self.request_bytes.saturating_sub(bytes);
     }
 
     /// Returns the number of requests that were proposed or deferred, and have no reply yet.
@@ -465,7 +478,7 @@ impl ReplyQueue {
             );
             self.state
                 .remove(QueueFlags::STALLED | QueueFlags::SUBSCRIBING | QueueFlags::SEARCHING);
-            self.plan_bytes = 0;
+            self.request_bytes = 0;
             self.tracked.clear();
         }
     }

@@ -272,7 +272,7 @@ impl ReplyQueue {
     #[inline]
     pub(super) fn recharge(&self) {
         let slots = self.slots.capacity() * size_of::<super::ReplySlot>();
-        let commands = self.read_bytes + self.plan_bytes;
+        let commands = self.read_bytes + self.request_bytes;
         let bytes = self.output.capacity() + self.held_bytes + commands + slots;
         // A closed connection must not be charged again.
         self.account.set_output(if self.has_flag(QueueFlags::ABANDONED) { 0 } else { bytes });

@@ -250,7 +250,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let reason = if can_run { ReadReason::NextRequest } else { ReadReason::RestOfPipeline };
         let read = self.read(context, reason);
         if read.is_pending() {
-            self.client.block_state.record_idle(can_run);
             self.release_reader();
         }
         read

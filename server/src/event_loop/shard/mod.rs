@@ -277,7 +277,7 @@ impl ShardNode {
             Some(newest) => newest <= self.version(),
             None if shards.len() == 1 || self.is_detached() => true,
             None if self.version() == UNCONFIRMED_VERSION => false,
-            None if self.with_layout(|it| Some(it.needs_repair())) == Some(true) => false,
+            None if self.with_layout(|it| Some(it.is_serving())) == Some(false) => false,
             None => self.event_loop.borrow().view().uptime() >= FIRST_LINK_WAIT,
         }
     }
@@ -287,11 +287,7 @@ impl ShardNode {
         loop {
             let control = match self.links.wait_for(|| self.next_update()).await {
                 Update::Nodes(nodes) => Control::SetShardNodes(nodes),
-                Update::Revision(revision) => {
-                    self.raise_revision(revision).await;
-                    sleep(UPDATE_RETRY_PAUSE).await;
-                    continue;
-                }
+                Update::Revision(revision) => Control::RaiseRevision(revision),
                 Update::Definitions(shard) => {
                     match self.links.request(shard, Request::Definitions(())).await {
                         Ok(Response { version, bytes, .. }) if version > self.version() => {
@@ -315,16 +311,6 @@ impl ShardNode {
         }
     }
 
-    /// A failure leaves the revision too low, so it is tried again.
-    async fn raise_revision(&self, revision: u64) {
-        let floor = revision.min(i64::MAX as u64).to_string();
-        let encode = |batch: &mut Vec<u8>| {
-            let argv = [b"FENCEFLOOR", floor.as_bytes()];
-            entry::push_command(batch, SHARD_CLIENT, NO_DEADLINE, 0, &argv);
-        };
-        self.propose((Principal::INTERNAL, None), encode).await;
-    }
-
     fn revision_max(&self) -> u64 {
         self.event_loop.borrow().machine().revision_max()
     }
@@ -345,12 +331,16 @@ impl ShardNode {
                 return newest.map(Update::Definitions);
             }
             let revision = layout.others().filter_map(|at| self.links.revision_max_of(at)).max();
+            let revision = revision.map(|it| it.min(i64::MAX as u64));
             if revision > Some(self.revision_max().saturating_add(REVISION_MARGIN / 2)) {
                 return revision.map(Update::Revision);
             }
             let local =
                 layout.local_index().filter(|_| !layout.is_detached() && !layout.is_removed())?;
-            let status = Some(self.links.own_status()).filter(|it| it.is_available)?;
+            // A copy gets no link, so its addresses never enter a layout that another shard could merge.
+            let is_accepted = newest.is_none_or(|at| self.links.version_of(at).is_some());
+            let status =
+                Some(self.links.own_status()).filter(|it| it.is_available && is_accepted)?;
             let nodes = encode_nodes(&status.nodes);
             (nodes != layout.shards()[local].nodes).then_some(Update::Nodes(nodes))
         })

@@ -54,6 +54,15 @@ pub(super) const fn step_result(outcome: &Outcome<'_>) -> Result<(), MoveFailure
     }
 }
 
+/// Returns a revision above all fencing tokens of a lost group, given the highest one of the others.
+fn above_lost_tokens(revision: u64) -> u64 {
+    revision.saturating_add(if is_injected(Canary::LostTokensIgnored) {
+        0
+    } else {
+        REVISION_MARGIN
+    })
+}
+
 impl ShardNode {
     /// While this node leads, runs the moves and the repairs of its shard.
     pub(super) async fn move_slots(self) {
@@ -90,7 +99,7 @@ impl ShardNode {
     fn next_work(&self) -> Option<Work> {
         self.is_leader().then_some(())?;
         self.with_layout(|layout| {
-            if layout.needs_repair() {
+            if !layout.is_serving() {
                 return (!layout.is_detached()).then_some(Work::Repair);
             }
             if let Some(batch) = layout.outgoing() {
@@ -198,7 +207,7 @@ impl ShardNode {
             let time = self.event_loop.borrow().machine().last_stamp().time.0.saturating_sub(1);
             let seen = self.fetch_layout(shard).await.ok_or(TimedOut)?;
             self.log(Control::MergeLayout(seen.encode().into())).await?;
-            self.with_layout(|layout| layout.needs_repair().then_some(())).ok_or(TimedOut)?;
+            self.with_layout(|layout| (!layout.is_serving()).then_some(())).ok_or(TimedOut)?;
             let discard =
                 Discard { source: local as u32, number: seen.last_batch_of(local).max(time) };
             let response = self.log_in(shard, MoveStep::Discard(discard)).await?;
@@ -213,9 +222,8 @@ impl ShardNode {
         timeout(UPDATE_RETRY_PAUSE, has_definitions).await.or(Err(TimedOut))?;
         let source = self.with_layout(|layout| Some(layout.incoming()?.source as usize));
         let open = source.and_then(|source| confirmed.get(&source)).copied().unwrap_or(0);
-        // The shard may have forgotten a FENCEFLOOR.
-        let revision = revision.saturating_add(REVISION_MARGIN);
-        while self.with_layout(|layout| Some(layout.needs_repair())) == Some(true) {
+        let revision = above_lost_tokens(revision);
+        while self.with_layout(|layout| Some(layout.is_serving())) == Some(false) {
             self.log(MoveStep::Repair(Repair { revision, open_number: open }).into()).await?;
         }
         let slots = self.with_layout(|layout| Some(layout.owned_slots())).unwrap_or_default();
@@ -234,11 +242,11 @@ impl ShardNode {
             let knows_loss = |it: &Layout| it.shards().get(lost).is_some_and(|it| it.is_lost);
             let layout = Layout::decode(&response.bytes).filter(knows_loss).ok_or(TimedOut)?;
             // A repair could still activate a batch of the lost shard.
-            layout.check_not_repairing().or(Err(TimedOut))?;
+            layout.check_serving().or(Err(TimedOut))?;
             self.log(Control::MergeLayout(response.bytes)).await?;
             revision = revision.max(response.revision_max);
         }
-        let revision = revision.saturating_add(REVISION_MARGIN);
+        let revision = above_lost_tokens(revision);
         self.log(MoveStep::TakeSlots(TakeSlots { lost: lost as u32, revision }).into()).await
     }
 

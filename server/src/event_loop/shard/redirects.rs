@@ -2,10 +2,7 @@
 //!
 //! While a batch is on its way, no shard serves its slots. A new command for them stays in its
 //! connection's input. A write that was already on its way to the log is refused there, and its reply
-//! waits. It is not proposed again, because it could land behind a later one.
-//!
-//! After an abort, a refused write gets `TRYAGAIN`. The commands that its client has sent behind it
-//! must not overtake the retry, so they get it too.
+//! waits. After an abort it is proposed again, so its client sees no error.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,10 +17,11 @@ use steadfast_core::spec::Flags;
 use steadfast_core::txn::Handler;
 
 use crate::client::transaction::QueuedCalls;
-use crate::client::{Client, ReadRoute, ReplyTo, SearchTarget, WaitingRead};
+use crate::client::{Client, ReadRoute, SearchTarget, WaitingRead};
 use crate::commands::{LocalHandler, ResolvedCommand, parse_once_query};
 use crate::event_loop::request::Request;
 use crate::info::{NodeView, topology};
+use crate::replica::RefusedRequest;
 
 /// Requests wait only this long after a batch was frozen. A shard that has lost its quorum must not
 /// delay the other commands of their connections.
@@ -33,10 +31,6 @@ const MOVE_DELAYED: ReplyError = ReplyError::from_static(
     "TRYAGAIN the hash slot is moving to another shard, which is taking long; the command was not \
      applied. Retry it, and see `steadfast shard status`",
 );
-/// This is no `MOVED` to this shard, because redis-py would then take the node for a replica.
-const MOVE_ABORTED: ReplyError = ReplyError::from_static(
-    "TRYAGAIN a move of the hash slot was aborted; the command was not applied. Retry it",
-);
 
 /// The connections that a move affects, by client id.
 #[derive(Default)]
@@ -44,24 +38,24 @@ pub(in crate::event_loop) struct Redirects {
     /// The number of the frozen batch, and the time until which requests wait for it.
     until: Option<(u64, Duration)>,
     waiting: BTreeMap<u64, WaitingClient>,
-    retrying: BTreeMap<u64, RetryingClient>,
 }
 
 /// A connection that waits for the end of a batch.
 struct WaitingClient {
     client: Rc<Client>,
-    /// The ticket and the slot of each refused write.
-    refused: Vec<(u64, u16)>,
-    /// Whether all its other writes have been applied since the batch was frozen.
+    /// In the order of their tickets.
+    refused: Vec<RefusedRequest>,
+    /// Whether all its other writes were applied before the end of the batch that refused these.
     is_settled: bool,
 }
 
-/// A connection that must retry its refused writes on this shard.
-struct RetryingClient {
-    client: Rc<Client>,
-    slots: Vec<u16>,
-    /// The reads with a lower ticket were sent before the refusal.
-    next_ticket: u64,
+/// What has become of the refused writes that wait no longer.
+#[derive(Default)]
+pub(in crate::event_loop) struct Released {
+    /// The errors that were sent.
+    pub(in crate::event_loop) errors: Vec<ReplyError>,
+    /// The writes that must be proposed again, in this order.
+    pub(in crate::event_loop) retries: Vec<RefusedRequest>,
 }
 
 impl Redirects {
@@ -81,35 +75,8 @@ impl Redirects {
         is_held
     }
 
-    /// Checks that a new command of a client may use `slot`.
-    ///
-    /// # Errors
-    /// The slot is not served, or the command must follow the retry of an earlier one.
-    #[inline]
-    pub(super) fn check_slot(
-        &self,
-        node: NodeView<'_>,
-        client: u64,
-        slot: u16,
-    ) -> Result<(), ReplyError> {
-        let Some(layout) = layout(node) else { return Ok(()) };
-        let follows_retry =
-            self.retrying(client, slot).is_some_and(|it| it.client.block_state.is_redirecting());
-        match layout.check_slot(Some(slot)) {
-            Ok(()) if !follows_retry => Ok(()),
-            Err(Rejection::Error(error)) => Err(error),
-            _ => Err(redirect(node, client, slot)),
-        }
-    }
-
-    /// Returns whether [`Self::check_slot`] may redirect a command although its slot is served.
-    #[inline]
-    pub(super) fn has_retrying_clients(&self) -> bool {
-        !self.retrying.is_empty()
-    }
-
-    /// Checks the read with this ticket, which has reached its read index. Returns false if it must wait
-    /// until the batch has ended.
+    /// Checks a read that has reached its read index. Returns false if it must wait until the batch has
+    /// ended.
     ///
     /// # Errors
     /// This shard does not serve the slot of the read.
@@ -117,7 +84,7 @@ impl Redirects {
     pub(in crate::event_loop) fn check_read(
         &mut self,
         node: NodeView<'_>,
-        (client, ticket): (&Rc<Client>, u64),
+        client: &Rc<Client>,
         read: &WaitingRead,
         argv: &[&[u8]],
     ) -> Result<bool, ReplyError> {
@@ -132,17 +99,12 @@ impl Redirects {
             }
             ReadRoute::Search(..) => None,
             // A backup would claim slots that this shard may have given away.
-            ReadRoute::Dump => return layout.check_not_repairing().map(|()| true),
+            ReadRoute::Dump => return layout.check_serving().map(|()| true),
         };
         let Err(rejection) =
             layout.check_slot(slot).and_then(|()| Ok(layout.check_all_slots(found.flags())?))
         else {
-            let is_early = |slot: &u16| {
-                self.retrying(client.id, *slot).is_some_and(|it| ticket < it.next_ticket)
-            };
-            return slot
-                .filter(is_early)
-                .map_or(Ok(true), |slot| Err(redirect(node, client.id, slot)));
+            return Ok(true);
         };
         let is_frozen = slot.is_none_or(|slot| layout.frozen_slots().contains(&slot));
         if is_frozen && self.may_wait(node) {
@@ -155,68 +117,37 @@ impl Redirects {
         })
     }
 
-    /// Collects the writes that the state machine has `refused`, each with its slot, and lets the
-    /// connections continue that need not wait any longer. Marks those clients as ready, and returns the
-    /// errors that they got.
+    /// Collects the writes that the state machine has `refused`, and lets the connections continue
+    /// that need not wait any longer. Marks those clients as ready.
     pub(in crate::event_loop) fn release(
         &mut self,
         node: NodeView<'_>,
-        refused: Vec<(ReplyTo, u16)>,
+        refused: Vec<RefusedRequest>,
         now: Duration,
-    ) -> Vec<ReplyError> {
-        let (frozen, may_wait, mut errors) = (frozen_batch(node), self.may_wait(node), Vec::new());
+    ) -> Released {
+        let (frozen, may_wait) = (frozen_batch(node), self.may_wait(node));
+        let mut released = Released::default();
         let slots = layout(node).filter(|_| may_wait).map_or(0..0, Layout::frozen_slots);
         let is_same_batch = self.until.map(|(number, _)| number) == frozen;
         if !is_same_batch {
             self.until = frozen.map(|number| (number, now + WAIT_MAX));
         }
-        self.retrying.retain(|_, it| {
-            let is_before = |ticket| ticket < it.next_ticket;
-            let has_read = it.client.replies.borrow().first_outstanding().is_some_and(is_before);
-            !it.client.is_closed() && (it.client.block_state.is_redirecting() || has_read)
-        });
-        for (to, slot) in refused {
-            to.client.replies.borrow_mut().stall();
-            self.waiting_client(&to.client).refused.push((to.ticket, slot));
+        for request in refused {
+            self.waiting_client(&request.to.client).refused.push(request);
         }
         for (id, mut it) in std::mem::take(&mut self.waiting) {
-            let is_frozen = it.refused.iter().all(|(_, slot)| slots.contains(slot));
+            let is_frozen = it.refused.iter().all(|request| slots.contains(&request.slot));
             if is_frozen && may_wait && (is_same_batch || !it.refused.is_empty()) {
-                it.is_settled = it.client.replies.borrow().pending_count() == it.refused.len();
+                // Between two batches, a later write for the same slot may have been applied.
+                if frozen.is_some_and(|batch| it.refused.iter().all(|it| it.is_refused_by(batch))) {
+                    it.is_settled = it.client.replies.borrow().pending_count() == it.refused.len();
+                }
                 self.waiting.insert(id, it);
             } else {
-                self.resume(node, it, &mut errors);
+                resume(node, it, &mut released);
             }
         }
-        errors
-    }
-
-    /// Answers the refused writes of a connection, and lets it continue.
-    fn resume(&mut self, node: NodeView<'_>, waiting: WaitingClient, errors: &mut Vec<ReplyError>) {
-        let WaitingClient { client, refused, is_settled } = waiting;
-        let is_served = |slot: &u16| layout(node).is_some_and(|layout| layout.serves(*slot));
-        let slots: Vec<u16> = refused.iter().map(|(_, slot)| *slot).filter(is_served).collect();
-        let next_ticket = client.replies.borrow().next_ticket();
-        let has_later =
-            refused.first().is_some_and(|(first, _)| next_ticket - first > refused.len() as u64);
-        // A later write may have been logged after the abort. No reply may then claim an order.
-        let is_out_of_order = !slots.is_empty() && has_later && !is_settled;
-        for (ticket, slot) in refused {
-            let (to, error) = (ReplyTo::new(&client, ticket), redirect(node, client.id, slot));
-            errors.push(error.clone());
-            if is_out_of_order {
-                to.close_without_reply();
-            } else {
-                to.send(&node.front.clients, &Reply::Error(error));
-            }
-        }
-        if !slots.is_empty() {
-            client.block_state.begin_redirects();
-            let retrying = RetryingClient { client: Rc::clone(&client), slots, next_ticket };
-            self.retrying.insert(client.id, retrying);
-        }
-        node.front.clients.mark_ready(&client);
-        client.replies.borrow_mut().resume();
+        released
     }
 
     fn waiting_client(&mut self, client: &Rc<Client>) -> &mut WaitingClient {
@@ -232,11 +163,43 @@ impl Redirects {
             self.until.is_none_or(|(it, until)| it != number || node.front.env.now() < until)
         })
     }
+}
 
-    #[inline]
-    fn retrying(&self, client: u64, slot: u16) -> Option<&RetryingClient> {
-        self.retrying.get(&client).filter(|it| it.slots.contains(&slot))
+/// Checks that a new command of a client may use `slot`.
+///
+/// # Errors
+/// The slot is not served.
+#[inline]
+pub(super) fn check_slot(node: NodeView<'_>, client: u64, slot: u16) -> Result<(), ReplyError> {
+    match layout(node).map_or(Ok(()), |layout| layout.check_slot(Some(slot))) {
+        Ok(()) => Ok(()),
+        Err(Rejection::Error(error)) => Err(error),
+        Err(Rejection::NotServed(_)) => Err(redirect(node, client, slot)),
     }
+}
+
+/// Redirects or retries the refused writes of a connection, and lets it continue.
+fn resume(node: NodeView<'_>, waiting: WaitingClient, released: &mut Released) {
+    let WaitingClient { client, refused, is_settled } = waiting;
+    let is_served = |it: &RefusedRequest| layout(node).is_some_and(|layout| layout.serves(it.slot));
+    let next_ticket = client.replies.borrow().next_ticket();
+    let has_later =
+        refused.first().is_some_and(|it| next_ticket - it.to.ticket > refused.len() as u64);
+    // A later write may have been logged after the abort. No reply may then claim an order.
+    let is_out_of_order = refused.iter().any(is_served) && has_later && !is_settled;
+    for request in refused {
+        if is_out_of_order {
+            request.release().close_without_reply();
+        } else if is_served(&request) {
+            released.retries.push(request);
+        } else {
+            let error = redirect(node, client.id, request.slot);
+            released.errors.push(error.clone());
+            request.release().send(&node.front.clients, &Reply::Error(error));
+        }
+    }
+    node.front.clients.mark_ready(&client);
+    client.replies.borrow_mut().resume();
 }
 
 #[inline]
@@ -247,7 +210,7 @@ fn layout(node: NodeView<'_>) -> Option<&Layout> {
 /// Returns the number of the batch whose slots are frozen.
 #[inline]
 fn frozen_batch(node: NodeView<'_>) -> Option<u64> {
-    Some(layout(node).filter(|layout| !layout.frozen_slots().is_empty())?.outgoing()?.number)
+    layout(node)?.frozen_batch()
 }
 
 /// Returns whether an injected bug lets a write ignore that its slot is frozen.
@@ -282,20 +245,18 @@ fn needs_frozen_slot(node: NodeView<'_>, client: &Client, request: &Request<'_>)
     slot.is_some_and(|slot| frozen.contains(&slot))
 }
 
-/// Returns the error for a request whose slot this shard has not served. It names the owner, unless
-/// the move was aborted.
+/// Returns the error for a request whose slot this shard does not serve. It never names this shard,
+/// because redis-py would then take the node for a replica.
 #[cold]
 fn redirect(node: NodeView<'_>, client: u64, slot: u16) -> ReplyError {
     let Some(layout) = layout(node) else { return NO_SLOTS };
     let session = node.front.clients.get(client).map(|client| client.session.borrow());
-    let owner = match layout.owner_of(slot) {
-        _ if layout.frozen_slots().contains(&slot) => return MOVE_DELAYED,
-        Some(owner) if Some(owner) == layout.local_index() => return MOVE_ABORTED,
-        owner => {
-            let uses_tls = session.is_some_and(|session| session.endpoints.is_tls);
-            owner.map(|owner| topology::other_shard(node, owner, uses_tls))
-        }
-    };
+    let owner = layout.owner_of(slot);
+    if layout.frozen_slots().contains(&slot) || owner.is_some() && owner == layout.local_index() {
+        return MOVE_DELAYED;
+    }
+    let uses_tls = session.is_some_and(|session| session.endpoints.is_tls);
+    let owner = owner.map(|owner| topology::other_shard(node, owner, uses_tls));
     let Some(leader) = owner.as_ref().and_then(|owner| owner.nodes.first()) else {
         return NO_SLOTS;
     };

@@ -8,7 +8,7 @@ use steadfast_core::entry::OnceId;
 use steadfast_core::shard::{CROSS_SLOT, NO_SLOTS, merge_slots};
 use steadfast_core::spec::{Flags, flags};
 
-use super::redirects::{Redirects, ignores_move};
+use super::redirects::{check_slot, ignores_move};
 use crate::client::transaction::QueuedCalls;
 use crate::commands::ResolvedCommand;
 use crate::event_loop::request::{CallState, Request};
@@ -36,24 +36,21 @@ const NEEDS_DEPLOYMENT: Flags =
 #[inline]
 pub(in crate::event_loop) fn admit(
     node: NodeView<'_>,
-    redirects: &Redirects,
     call: &CallState,
     request: &Request<'_>,
 ) -> Result<(), ReplyError> {
     if let ResolvedCommand::Core(spec) = request.command
         && !spec.flags.intersects(NEEDS_DEPLOYMENT)
-        && !redirects.has_retrying_clients()
         && node.replica.machine().serves_only_key(&spec.keys, request.argv)
     {
         return Ok(());
     }
-    admit_other_command(node, redirects, call, request)
+    admit_other_command(node, call, request)
 }
 
 #[inline(never)]
 fn admit_other_command(
     node: NodeView<'_>,
-    redirects: &Redirects,
     call: &CallState,
     request: &Request<'_>,
 ) -> Result<(), ReplyError> {
@@ -62,7 +59,7 @@ fn admit_other_command(
         (request.command, request.flags(), request.command.slot(request.argv));
     if flags.intersects(NEEDS_DEPLOYMENT) && !matches!(slot, Ok(Some(_))) {
         if layout.is_detached() {
-            return layout.check_not_repairing();
+            return layout.check_serving();
         } else if layout.is_removed() {
             return Err(SHARD_REMOVED);
         }
@@ -81,10 +78,10 @@ fn admit_other_command(
     match (slot?, request.recorded_id()) {
         (Some(_), _) if is_injected(Canary::SlotOwnerUncheckedByReads) && is_read => Ok(()),
         (Some(slot), _) if ignores_move(command) && layout.frozen_slots().contains(&slot) => Ok(()),
-        (Some(slot), _) => redirects.check_slot(node, call.client_id, slot),
+        (Some(slot), _) => check_slot(node, call.client_id, slot),
         // The slot of a transaction is known only in `admit_exec`.
         (None, Some(once)) if !call.in_multi => {
-            redirects.check_slot(node, call.client_id, slot_of(once.session))
+            check_slot(node, call.client_id, slot_of(once.session))
         }
         (None, _) => layout.check_all_slots(flags),
     }
@@ -107,7 +104,6 @@ pub(in crate::event_loop) fn record_cross_slot(
 /// unless one of its commands has a key.
 pub(in crate::event_loop) fn admit_exec(
     node: NodeView<'_>,
-    redirects: &Redirects,
     call: &CallState,
     once: &OnceId<'_>,
     calls: &QueuedCalls,
@@ -117,19 +113,18 @@ pub(in crate::event_loop) fn admit_exec(
     if node.replica.machine().shard().is_none() || calls.iter().any(has_key) {
         return Ok(());
     }
-    redirects.check_slot(node, call.client_id, slot_of(once.session))
+    check_slot(node, call.client_id, slot_of(once.session))
 }
 
 /// Checks that a `ONCE` without a command has reached the shard that would have run the request.
 /// Any other shard would report a request that has run as cancelled.
 pub(in crate::event_loop) fn admit_settle(
     node: NodeView<'_>,
-    redirects: &Redirects,
     call: &CallState,
     key: Option<&[u8]>,
 ) -> Result<(), ReplyError> {
     if node.replica.machine().shard().is_none() || is_injected(Canary::OnceSettledAnywhere) {
         return Ok(());
     }
-    redirects.check_slot(node, call.client_id, slot_of(key.ok_or(SETTLE_WITHOUT_KEY)?))
+    check_slot(node, call.client_id, slot_of(key.ok_or(SETTLE_WITHOUT_KEY)?))
 }

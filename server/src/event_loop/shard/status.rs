@@ -43,7 +43,7 @@ impl Sharding {
         let summary = (status.leader_id(), status.term(), layout.map_digest(), layout.version());
         let is_moving =
             layout.plan().is_some_and(|plan| plan.is_running) || layout.outgoing().is_some();
-        if (is_moving || layout.needs_repair() || layout.lost_owner().is_some())
+        if (is_moving || !layout.is_serving() || layout.lost_owner().is_some())
             && status.role() == Role::Leader
         {
             links.notify_changed();

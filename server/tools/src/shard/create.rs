@@ -275,7 +275,7 @@ fn find_problems(shards: &mut [ShardClient]) -> Vec<String> {
             Some("it does not have the layout yet".to_owned())
         } else if report.layout.lost_owner().is_some() {
             Some("the slots of a lost shard have no owner yet".to_owned())
-        } else if report.layout.needs_repair() {
+        } else if !report.layout.is_serving() {
             let waiting = "it was recovered, and is waiting for the other shards";
             report.missing_links(&running).or_else(|| Some(waiting.to_owned()))
         } else {

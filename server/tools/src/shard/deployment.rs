@@ -76,7 +76,7 @@ impl ShardClient {
             .map_err(|source| ShardError::Unavailable { name: name(), source })?;
         match &node.report.layout {
             layout if layout.shards().is_empty() => Err(ShardError::NotJoined(name())),
-            layout if layout.needs_repair() => Err(ShardError::Recovering(name())),
+            layout if !layout.is_serving() => Err(ShardError::Recovering(name())),
             _ => Ok(Self { candidates, node, has_failed: false, timeout }),
         }
     }

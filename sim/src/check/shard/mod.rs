@@ -36,7 +36,7 @@ pub use search::Documents;
 use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::code;
-use crate::history::{CLOSED, ConnectionId, MOVE_ABORTED, Operation, Outcome, Request};
+use crate::history::{CLOSED, ConnectionId, Operation, Outcome, Request};
 use crate::plan::Layout;
 use crate::trace::readable;
 
@@ -155,7 +155,7 @@ impl ShardObserver {
 
     /// Returns whether the shard was recovered, and does not know yet which of its keys it may keep.
     fn is_repairing(&self) -> bool {
-        self.moves.is_none() && self.applied.as_ref().is_some_and(shard::Layout::needs_repair)
+        self.moves.is_none() && self.applied.as_ref().is_some_and(|it| !it.is_serving())
     }
 
     /// Describes a key in a slot that the shard does not serve.
@@ -261,14 +261,23 @@ fn shard_of<'a>(operation: &Operation, shards: &'a [ShardObserver]) -> Option<&'
 
 /// Returns whether a shard has refused an operation because of its slots. Such a refusal is not a
 /// failure, unless a shard that has its slots claims to have none. After an abort, a shard closes
-/// a connection whose later write may have overtaken a refused one.
-pub fn is_expected_refusal(operation: &Operation, shards: &[ShardObserver]) -> bool {
+/// a connection whose later write may have overtaken a refused one. `all` is the history of the operation.
+pub fn is_expected_refusal(
+    operation: &Operation,
+    all: &[Operation],
+    shards: &[ShardObserver],
+) -> bool {
     let Some(shard) = shard_of(operation, shards) else { return false };
     let Outcome::NotApplied(error) = &operation.outcome else {
         let is_meanwhile =
             |at: &Duration| operation.invoked <= *at && Some(*at) <= operation.returned;
+        let is_in_flight = |it: &&Operation| {
+            it.connection == operation.connection
+                && it.returned.is_none_or(|at| operation.invoked < at)
+        };
         return matches!(&operation.outcome, Outcome::Unknown(text) if text == CLOSED)
-            && shard.aborts.iter().any(is_meanwhile);
+            && shard.aborts.iter().any(is_meanwhile)
+            && all.iter().filter(is_in_flight).count() > 1;
     };
     match code(error) {
         "MOVED" | "CROSSSLOT" => true,
@@ -277,9 +286,6 @@ pub fn is_expected_refusal(operation: &Operation, shards: &[ShardObserver]) -> b
         }
         "CLUSTERDOWN" => {
             shard.assigned_at().is_none_or(|at| operation.invoked < at + ASSIGNMENT_LAG)
-        }
-        "TRYAGAIN" if error.starts_with(MOVE_ABORTED) => {
-            shard.aborts.iter().any(|at| Some(*at) <= operation.returned)
         }
         "TRYAGAIN" => operation.request.name() == b"FLUSHALL" && error.contains("are moving"),
         _ => false,

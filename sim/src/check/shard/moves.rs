@@ -217,7 +217,7 @@ pub fn check_moves_ended(first: &ShardObserver, other: &ShardObserver) -> Option
     let text = if is_moving(layout) {
         let (plan, outgoing, incoming) = (layout.plan(), layout.outgoing(), layout.incoming());
         format!("still has the move {plan:?}, and the batches {outgoing:?} and {incoming:?}")
-    } else if layout.needs_repair() {
+    } else if !layout.is_serving() {
         "has not repaired its layout".to_owned()
     } else if !layout.is_removed() && layout.map_digest() != first.map_digest() {
         "does not have the map of shard 0".to_owned()
