@@ -13,11 +13,11 @@ from harness.processes import Processes
 from production.procedures import PROCEDURES
 from production.report import known_problems, unexpected_results
 from production.run import Run
-from production.shards import ADD_SHARD, ShardedRun
+from production.shards import SHARD_RUNS
 
 pytestmark = [pytest.mark.full, pytest.mark.production, pytest.mark.timeout(900)]
 
-BY_NAME = {procedure.name: procedure for procedure in [*PROCEDURES, ADD_SHARD]}
+BY_NAME = {procedure.name: procedure for procedure in [*PROCEDURES, *SHARD_RUNS]}
 KNOWN = known_problems((ROOT / "docs/known-problems.md").read_text())
 
 
@@ -43,9 +43,9 @@ def execute(request, binary, require, tmp_path):
     def execute_once(procedure):
         directory = tempfile.mkdtemp(dir=tmp_path)
         print(f"The application's logs are in {directory}")
-        if procedure is ADD_SHARD:
+        if procedure in SHARD_RUNS:
             with contextlib.ExitStack() as groups, Processes(directory) as processes:
-                return ShardedRun(processes, binary, groups).execute()
+                return SHARD_RUNS[procedure](procedure, processes, binary, groups).execute()
         require("iptables", "strace", group="containers")
         for fixture in ("image", "redis_image"):
             request.getfixturevalue(fixture)

@@ -34,6 +34,10 @@ class Shard:
         ]
         self.ports = [node.port for node in self.nodes]
 
+    def replace_nodes(self, nodes):
+        """Records that these running nodes are the shard now."""
+        self.nodes, self.ports = nodes, [node.port for node in nodes]
+
     def wait(self):
         """Waits until every node replies to PING."""
         for node in self.nodes:
