@@ -130,33 +130,36 @@ fn last_send_times(
 
 // Matching operations to logged requests.
 
-/// Gives each request that a gateway has proposed again the place of its refused attempt.
+/// Removes the refused attempts of the operations in `sent`. A request that a gateway has proposed again
+/// gets the place of its first attempt, unless it would then pass another one for the same slot.
 fn merge_retries(sent: &[&Operation], logged: &[ExecutedRequest]) -> Vec<ExecutedRequest> {
     let slots = |it: &ExecutedRequest| Request::Transaction(it.calls.clone()).slots();
+    let is_in_flight = |first: &ExecutedRequest, last: &ExecutedRequest| {
+        sent.iter().any(|it| {
+            let is_unanswered = matches!(it.outcome, Outcome::Unknown(_));
+            it.request.calls() == first.calls
+                && it.applied_at_invocation < first.at.0
+                && (last.at.0 <= it.applied_at_return || is_unanswered)
+        })
+    };
     let (mut merged, mut refused) = (Vec::<ExecutedRequest>::new(), BTreeSet::<usize>::new());
     for request in logged {
-        let is_earlier_attempt = |at: &usize| {
-            let spans_both = |it: &&Operation| {
-                let has_waited = request.at.0 <= it.applied_at_return
-                    || matches!(it.outcome, Outcome::Unknown(_));
-                it.request.calls() == request.calls
-                    && it.applied_at_invocation < merged[*at].at.0
-                    && has_waited
-            };
-            let overtakes =
-                |it: &ExecutedRequest| !it.is_refused && !slots(it).is_disjoint(&slots(request));
+        let overtakes =
+            |it: &ExecutedRequest| !it.is_refused && !slots(it).is_disjoint(&slots(request));
+        let is_attempt = |at: &usize| {
             merged[*at].calls == request.calls
-                && sent.iter().any(spans_both)
+                && is_in_flight(&merged[*at], request)
                 && !merged[*at..].iter().any(overtakes)
         };
-        let at = refused.iter().copied().find(is_earlier_attempt).unwrap_or(merged.len());
-        merged.splice(at..merged.len().min(at + 1), [request.clone()]);
-        if request.is_refused {
-            refused.insert(at)
+        if let Some(at) = refused.iter().copied().find(|at| !request.is_refused && is_attempt(at)) {
+            refused.remove(&at);
+            merged[at] = request.clone();
         } else {
-            refused.remove(&at)
-        };
+            refused.extend(request.is_refused.then_some(merged.len()));
+            merged.push(request.clone());
+        }
     }
+    merged.retain(|it| !(it.is_refused && is_in_flight(it, it)));
     merged
 }
 

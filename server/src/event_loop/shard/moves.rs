@@ -32,6 +32,8 @@ const PART_BYTES: usize = 1 << 20;
 const REPEATED_MS_MAX: u64 = 5000;
 /// The longest pause between two batches.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How long a request for a layout may take. Meanwhile, this shard learns nothing from the others.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What a leader must do next.
 enum Work {
@@ -262,7 +264,8 @@ impl ShardNode {
     }
 
     async fn fetch_layout(&self, shard: usize) -> Option<Layout> {
-        Layout::decode(&self.links.request(shard, Request::Layout(())).await.ok()?.bytes)
+        let response = timeout(FETCH_TIMEOUT, self.links.request(shard, Request::Layout(())));
+        Layout::decode(&response.await.ok()?.ok()?.bytes)
     }
 
     /// While this node leads, logs what other shards know about shards and slots.

@@ -252,7 +252,10 @@ fn redirect(node: NodeView<'_>, client: u64, slot: u16) -> ReplyError {
     let Some(layout) = layout(node) else { return NO_SLOTS };
     let session = node.front.clients.get(client).map(|client| client.session.borrow());
     let owner = layout.owner_of(slot);
-    if layout.frozen_slots().contains(&slot) || owner.is_some() && owner == layout.local_index() {
+    // A shard that has left has passed its slots on, and this one does not know yet to whom.
+    let has_left = |at: usize| layout.shards()[at].is_removed && !layout.shards()[at].is_lost;
+    let is_on_its_way = owner.is_some_and(|at| has_left(at) || Some(at) == layout.local_index());
+    if is_on_its_way || layout.frozen_slots().contains(&slot) {
         return MOVE_DELAYED;
     }
     let uses_tls = session.is_some_and(|session| session.endpoints.is_tls);
