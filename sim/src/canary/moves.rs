@@ -197,7 +197,7 @@ pub(super) const RETRIES_REVERSED: CanarySpec = CanarySpec::new(
     "after an aborted move, a node proposes the refused requests again in reverse order",
     &["durability", "replies"],
 )
-.found_in("moves", 100);
+.found_in("aborted-moves", 40);
 
 pub(super) const LOST_TOKENS_IGNORED: CanarySpec = CanarySpec::new(
     "lost-tokens-ignored",

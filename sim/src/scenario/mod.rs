@@ -671,6 +671,11 @@ pub const ALL: &[Scenario] = &[
         plan: shard::late_steps,
     },
     Scenario {
+        name: "aborted-moves",
+        description: "batches are aborted while pipelines of writes are on their way",
+        plan: shard::aborted_moves,
+    },
+    Scenario {
         name: "shard-recovery",
         description: "shards are lost and replaced after moves, old nodes return, and copies start",
         plan: shard::recovery,

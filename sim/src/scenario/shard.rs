@@ -131,6 +131,22 @@ pub(super) fn late_steps(seed: u64) -> Plan {
     plan
 }
 
+/// Returns a plan in which pipelines of writes meet batches that are aborted, because the second shard
+/// is paused when they are frozen.
+pub(super) fn aborted_moves(seed: u64) -> Plan {
+    let mut rng = SimRng::new(seed, "aborted moves");
+    let mut plan = with_moves(seed, &mut rng, &[3, 1]);
+    let header = &mut plan.header;
+    (header.mix.kinds, header.mix.registers) = (vec![WorkloadKind::Registers], vec!["SET"]);
+    (header.mix.depth_max, header.request_timeout_ms) = (8, 5000);
+    for number in 1..=3 {
+        let when = Trigger::Move { step: MoveStep::Freeze, nth: u64::from(number) };
+        let fault = Fault::Pause { node: Target::Leader };
+        plan.faults.push(PlannedFault { number, shard: 1, when, duration_ms: 2400, fault });
+    }
+    plan
+}
+
 /// Returns a plan with moves, after which the first two shards may be lost, and copies may start. A
 /// third shard is often added and removed. Odd seeds have full caches.
 pub(super) fn recovery(seed: u64) -> Plan {
