@@ -15,25 +15,27 @@ pub const OUTSIDE_USER: &[u8] = b"outsider";
 /// The setting that only the flags of copies have, and its value there.
 pub const OUTSIDE_SETTING: (&str, &str) = ("hll-sparse-max-bytes", "7777");
 
-/// Gives up the shard with this number, as `steadfast shard remove --accept-loss` does. `node` belongs
-/// to the configuration shard.
-pub async fn give_up(node: u64, shard: usize) {
+/// Gives up the shard with this number, as `steadfast shard remove --accept-loss` does. `nodes` are those
+/// of the configuration shard.
+pub async fn give_up(nodes: &[u64], shard: usize) {
     let name = shard_name(shard);
-    while inspect(node).await.shards.iter().any(|it| it.name == name) {
+    while let (node, reply) = inspect(nodes).await
+        && reply.shards.iter().any(|it| it.name == name)
+    {
         query(node, &argv([b"CLUSTER", b"DROPSHARD", name.as_bytes()])).await;
         sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Attaches the groups of the `new` nodes, as `steadfast shard replace` does. `others` has a node of each
+/// Attaches the groups of the `new` nodes, as `steadfast shard replace` does. `others` has the nodes of each
 /// other shard. A group whose shard has left the deployment is ignored.
-pub async fn replace(new: &[u64], others: &[u64]) {
+pub async fn replace(new: &[u64], others: &[Vec<u64>]) {
     if new.is_empty() {
         return;
     }
     let mut replies = Vec::new();
-    for node in new.iter().chain(others) {
-        replies.push(inspect(*node).await);
+    for nodes in new.chunks(1).chain(others.iter().map(Vec::as_slice)) {
+        replies.push(inspect(nodes).await.1);
     }
     let layouts = replies.iter().filter_map(|it| Layout::decode(it.encoded_layout.as_ref()?));
     let layouts: Vec<_> = layouts.filter(|layout| layout.deployment_id().is_some()).collect();
@@ -75,16 +77,19 @@ async fn send_until_applied(node: u64, command: &Argv) {
     }
 }
 
-async fn inspect(node: u64) -> ShardsReply {
-    loop {
+/// Returns a node of a group that serves, and its view of the shards. While a copy of one member runs
+/// with `--adopt-copy`, the members may disagree about which is the original, so only a majority serves.
+async fn inspect(nodes: &[u64]) -> (u64, ShardsReply) {
+    for &node in nodes.iter().cycle() {
         // The read waits until the node has applied its log.
         if matches!(query(node, &argv([b"DBSIZE"])).await, Some(Value::Int(_)))
             && let Some(reply) = query(node, &argv([b"INSPECT", b"SHARDS"])).await
             && let Some(reply) = ShardsReply::from_json(reply.bytes())
             && reply.encoded_layout.is_some()
         {
-            return reply;
+            return (node, reply);
         }
         sleep(RETRY_INTERVAL).await;
     }
+    unreachable!("a group has a node")
 }

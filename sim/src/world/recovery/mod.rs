@@ -34,7 +34,7 @@ use crate::check::observer::{LogRecord, Observations};
 use crate::check::shard::{Documents, ShardObserver, check_moves_ended};
 use crate::client::Recorder;
 use crate::history::value::Value;
-use crate::plan::{self, ClockPlan, Copies, PlannedRecovery, Remedy};
+use crate::plan::{ClockPlan, Copies, PlannedRecovery, Remedy};
 use crate::ports::clock::EPOCH_MS;
 use crate::ports::disk::{RestoreMode, SharedDiskImage};
 use crate::workload::operator::query;
@@ -229,38 +229,43 @@ impl SecondWorld<'_> {
         numbers
     }
 
-    /// Returns the hosts of the groups with this role. A new group uses only its first one.
+    /// Returns the hosts of a group. A new group uses only its first one.
+    fn hosts_of(&self, group: usize) -> Vec<u64> {
+        let count = if self.groups[group].disks == Disks::Kept { usize::MAX } else { 1 };
+        self.world.recorder.layout.nodes(group).take(count).collect()
+    }
+
     fn hosts(&self, role: Role) -> Vec<u64> {
-        let hosts = |at: usize| {
-            let count = if self.groups[at].disks == Disks::Kept { usize::MAX } else { 1 };
-            self.world.recorder.layout.nodes(at).take(count)
-        };
-        self.numbers(role).into_iter().flat_map(hosts).collect()
+        self.numbers(role).into_iter().flat_map(|at| self.hosts_of(at)).collect()
     }
 
     fn start_operator(&mut self, recovery: &PlannedRecovery) {
         let [members, old, copies, drill] =
             [Role::Member, Role::Old, Role::Copy, Role::Drill].map(|it| self.hosts(it));
-        let layout: &plan::Layout = &self.world.recorder.layout;
-        let (new, kept): (Vec<u64>, Vec<u64>) =
-            members.iter().partition(|id| self.groups[layout.shard_of(**id)].disks != Disks::Kept);
+        let groups = self.numbers(Role::Member);
+        let first = self.hosts_of(groups[0]);
+        let (kept, new): (Vec<_>, Vec<_>) =
+            groups.into_iter().partition(|at| self.groups[*at].disks == Disks::Kept);
+        let new: Vec<_> = new.into_iter().flat_map(|at| self.hosts_of(at)).collect();
+        let kept: Vec<_> = kept.into_iter().map(|at| self.hosts_of(at)).collect();
         let lost = recovery.lost.iter().filter(|(_, remedy)| *remedy == Remedy::GiveUp);
         let given_up: Vec<usize> = lost.map(|(shard, _)| *shard).collect();
         let progress = Rc::clone(&self.progress);
         self.world.sim.client(CLIENTS, async move {
-            let (first, copies) = (members[0], [&copies[..], &drill].concat());
+            let copies = [&copies[..], &drill].concat();
             copies.iter().chain(&old).for_each(|id| drop(spawn_local(keep_changing_users(*id))));
             progress.checked_hosts.replace((members, copies));
             spawn_local(check_identity(Rc::clone(&progress)));
             spawn_local(run_drill(drill, Rc::clone(&progress)));
             for shard in given_up {
-                give_up(first, shard).await;
+                give_up(&first, shard).await;
             }
             replace(&new, &kept).await;
-            loop {
-                progress.search.replace(search(first).await);
+            for node in first.iter().cycle() {
+                progress.search.replace(search(*node).await);
                 sleep(QUERY_INTERVAL).await;
             }
+            unreachable!("a group has a node")
         });
     }
 
