@@ -13,13 +13,13 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "end_to_end"))
 
 from harness import processes
-from harness.cgroups import CpuCgroup, MemoryCgroup
+from harness.cgroups import CpuCgroup, DiskCgroup, MemoryCgroup
 from harness.nodes import Cluster, Node, RedisServer
 from harness.processes import answers, free_port, wait_until
 from harness.resp import Client
 from harness.shards import SLOTS, Shards, key_slot
 
-__all__ = ["SLOTS", "Client", "Cluster", "CpuCgroup", "MemoryCgroup", "Node", "RedisServer", "Shards"]
+__all__ = ["SLOTS", "Client", "Cluster", "CpuCgroup", "DiskCgroup", "MemoryCgroup", "Node", "RedisServer", "Shards"]
 __all__ += ["answers", "free_port", "key_slot", "wait_until"]
 
 # Comparisons pin the servers to one core and the load generator to another.

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 import tempfile
 from pathlib import Path
@@ -56,10 +57,33 @@ class CpuCgroup(Cgroup):
         quota_us = int(cores * 100_000)
         super().__init__("cpu", {"cpu.cfs_quota_us": quota_us}, {"cpu.max": quota_us})
 
+    def set_cores(self, cores):
+        """Changes the share of a running group."""
+        (self._path / next(iter(self._limits))).write_text(str(int(cores * 100_000)))
+
+    def periods(self):
+        """Returns the number of periods in which the group has run, and the number in which it has used up its quota."""
+        counts = dict(line.split() for line in (self._path / "cpu.stat").read_text().splitlines())
+        return int(counts["nr_periods"]), int(counts["nr_throttled"])
+
     def throttled_share(self):
         """Returns the share of the periods in which the group has used up its quota."""
-        counts = dict(line.split() for line in (self._path / "cpu.stat").read_text().splitlines())
-        return int(counts["nr_throttled"]) / int(counts["nr_periods"])
+        periods, throttled = self.periods()
+        return throttled / periods
+
+
+class DiskCgroup(Cgroup):
+    """A control group that counts the bytes that reach the device of `directory`. It has no limit."""
+
+    def __init__(self, directory):
+        device = os.stat(directory).st_dev
+        # Under cgroup v1, the kernel counts only after a rule has been written.
+        super().__init__("blkio", {"blkio.throttle.write_bps_device": f"{os.major(device)}:{os.minor(device)} 0"}, {})
+
+    def written_bytes(self):
+        """Returns the total. Under cgroup v1, it includes only what the group's processes have synced."""
+        name, pattern = ("blkio.throttle.io_service_bytes", r"Write (\d+)") if self._is_v1 else ("io.stat", r"wbytes=(\d+)")
+        return sum(map(int, re.findall(pattern, (self._path / name).read_text())))
 
 
 class MemoryCgroup(Cgroup):
