@@ -4,6 +4,9 @@
 //! space and no metadata update. If replies do not wait for syncs, or if each sync covers a lot of
 //! data, the space is allocated but not zeroed. In those cases, writing every byte twice would cost
 //! more than it saves.
+//!
+//! Filling a segment at once would use up a small CPU quota, and compete with appends for the disk.
+//! The syncer therefore pauses between chunks, unless the log is about to need the segment.
 
 use std::io::ErrorKind;
 
@@ -20,7 +23,11 @@ static ZEROES: [u8; 256 << 10] = [0; 256 << 10];
 pub(super) enum SpareSegment {
     None,
     /// The segment is being preallocated.
-    Preparing(oneshot::Receiver<Result<PreallocatedFile, StoreError>>),
+    Preparing {
+        result: oneshot::Receiver<Result<PreallocatedFile, StoreError>>,
+        /// The syncer pauses between chunks until this is dropped.
+        pacing: Option<oneshot::Receiver<()>>,
+    },
     Ready(PreallocatedFile),
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::preallocate::{PreallocatedFile, Preallocation};
 use super::worker::WorkerEvent;
@@ -19,8 +19,19 @@ pub(super) enum SyncerTask {
     /// Makes all earlier writes durable.
     Sync(Box<dyn File>, oneshot::Sender<SyncResult>),
     /// Preallocates the next segment.
-    Preallocate(Preallocation, oneshot::Sender<Result<PreallocatedFile, StoreError>>),
+    Preallocate(PreallocationTask),
 }
+
+/// A preallocation, and the channels to the log writer.
+pub(super) struct PreallocationTask {
+    pub(super) preallocation: Preallocation,
+    pub(super) result_tx: oneshot::Sender<Result<PreallocatedFile, StoreError>>,
+    /// Closed once the log needs the segment soon.
+    pub(super) pacing: oneshot::Sender<()>,
+}
+
+/// The pause between two chunks of zeroes. A segment of 16 MiB then takes less than a second.
+const FILL_PAUSE: Duration = Duration::from_millis(10);
 
 /// The result and duration of a sync.
 pub(super) type SyncResult = (io::Result<()>, Duration);
@@ -47,25 +58,32 @@ impl Syncer {
                         let synced = file.sync().await;
                         self.send_result(result_tx, (synced, started.elapsed()));
                     }
-                    Ok(SyncerTask::Preallocate(fill, result_tx)) => {
-                        filling = Some((fill, result_tx));
-                    }
+                    Ok(SyncerTask::Preallocate(task)) => filling = Some(task),
                     Err(TryRecvError::Disconnected) => return,
                     Err(TryRecvError::Empty) => {
-                        let Some((mut fill, result_tx)) = filling.take() else { continue };
-                        match fill.step().await {
-                            Ok(false) => filling = Some((fill, result_tx)),
-                            Ok(true) => self.send_result(result_tx, Ok(fill.finish())),
-                            Err(error) => {
-                                drop(fill); // close the file first, so that removing it frees its space
-                                self.send_result(result_tx, Err(error));
-                            }
-                        }
+                        let Some(task) = filling.take() else { continue };
+                        filling = self.fill(task).await;
                         yield_now().await;
                     }
                 }
             }
         })
+    }
+
+    /// Preallocates one chunk and pauses. Returns the task unless it has ended.
+    async fn fill(&self, mut task: PreallocationTask) -> Option<PreallocationTask> {
+        match task.preallocation.step().await {
+            Ok(false) => {
+                let _ = timeout(FILL_PAUSE, task.pacing.closed()).await;
+                return Some(task);
+            }
+            Ok(true) => self.send_result(task.result_tx, Ok(task.preallocation.finish())),
+            Err(error) => {
+                drop(task.preallocation); // close the file first, so that removing it frees its space
+                self.send_result(task.result_tx, Err(error));
+            }
+        }
+        None
     }
 
     /// Sends a task's result, and wakes the log writer in case it is not already waiting for that

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::preallocate::{PreallocatedFile, Preallocation, SpareSegment};
 use super::sync_policy::UnsyncedWrites;
-use super::syncer::{SyncResult, SyncerTask};
+use super::syncer::{PreallocationTask, SyncResult, SyncerTask};
 use crate::histogram::LatencyHistogram;
 use crate::ports::{Disk as _, File};
 use crate::storage::backup::isolation::IsolatedDisk;
@@ -346,6 +346,7 @@ impl Wal {
         let base = self.new_base.take().map(|(index, _)| index);
         self.written_index =
             entries.last().map(|last| last.index).or(base).unwrap_or(self.written_index);
+        self.end_pacing_if_due();
         Ok(())
     }
 
@@ -400,8 +401,8 @@ impl Wal {
         if let Some(Ok(synced)) = pending.map(|pending| pending.synced.try_recv()) {
             self.complete_sync(synced).map_err(AppendError::Fatal)?;
         }
-        let SpareSegment::Preparing(receiver) = &mut self.spare else { return Ok(false) };
-        let Ok(filled) = receiver.try_recv() else { return Ok(false) };
+        let SpareSegment::Preparing { result, .. } = &mut self.spare else { return Ok(false) };
+        let Ok(filled) = result.try_recv() else { return Ok(false) };
         self.spare = SpareSegment::None;
         self.spare = SpareSegment::Ready(self.preallocated(filled)?);
         Ok(true)
@@ -533,10 +534,10 @@ impl Wal {
         let taken = match std::mem::replace(&mut self.spare, SpareSegment::None) {
             SpareSegment::None => None,
             SpareSegment::Ready(filled) => Some(filled),
-            SpareSegment::Preparing(receiver) => {
+            SpareSegment::Preparing { result, pacing } => {
+                drop(pacing);
                 let operation = || "prepare the next segment".to_owned();
-                let filled =
-                    receiver.await.map_err(|_| worker_exited_error()).context(operation)?;
+                let filled = result.await.map_err(|_| worker_exited_error()).context(operation)?;
                 Some(self.preallocated(filled)?)
             }
         };
@@ -578,14 +579,24 @@ impl Wal {
 
     /// Returns a task that preallocates the spare in the background.
     pub(super) fn begin_spare(&mut self, preallocation: Preallocation) -> SyncerTask {
-        let (sender, receiver) = oneshot::channel();
-        self.spare = SpareSegment::Preparing(receiver);
-        SyncerTask::Preallocate(preallocation, sender)
+        let ((result_tx, result), (pacing, pacing_rx)) = (oneshot::channel(), oneshot::channel());
+        self.spare = SpareSegment::Preparing { result, pacing: Some(pacing_rx) };
+        self.end_pacing_if_due();
+        SyncerTask::Preallocate(PreallocationTask { preallocation, result_tx, pacing })
+    }
+
+    /// Lets the preallocation run at full speed once the active segment is five eighths full.
+    fn end_pacing_if_due(&mut self) {
+        if let SpareSegment::Preparing { pacing, .. } = &mut self.spare
+            && self.active.as_ref().is_none_or(|active| active.offset * 8 > active.bytes * 5)
+        {
+            *pacing = None;
+        }
     }
 
     /// Returns whether the spare is being preallocated.
     pub(super) const fn is_preparing_spare(&self) -> bool {
-        matches!(self.spare, SpareSegment::Preparing(_))
+        matches!(self.spare, SpareSegment::Preparing { .. })
     }
 
     /// Creates an empty spare file without checking the free space.

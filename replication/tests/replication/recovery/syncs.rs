@@ -178,14 +178,33 @@ fn large_groups_skip_zero_fill() {
             let disk = MemoryDisk::default();
             let (mut harness, _) =
                 LogHarness::start(disk.clone(), config).await.expect("a new log should open");
-            let mut max_operations = 0;
+            let mut before = 0;
             while !disk.files().contains_key("spare") {
-                let before = disk.operations();
+                before = disk.operations();
                 assert!(harness.execute(&LogOp::Append { count: 1, bytes }).await);
                 tokio::time::sleep(Duration::from_millis(1)).await;
-                max_operations = max_operations.max(disk.operations() - before);
             }
-            assert_eq!(max_operations > 32, is_filled, "{bytes}: {max_operations}");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let operations = disk.operations() - before;
+            assert_eq!(operations > 32, is_filled, "{bytes}: {operations}");
+        }
+    });
+}
+
+/// Time is simulated, and the disk takes none.
+#[test]
+fn zero_fill_pauses_between_chunks_until_the_log_needs_the_segment() {
+    run(async {
+        let config = LogConfig { segment_bytes: 8 << 20, ..SMALL_SEGMENTS };
+        let disk = MemoryDisk::default();
+        let (mut harness, _) =
+            LogHarness::start(disk.clone(), config).await.expect("a new log should open");
+        for (appends, filled_bytes) in [(42, 256 << 10), (11, 8 << 20)] {
+            for _ in 0..appends {
+                assert!(harness.execute(&LogOp::Append { count: 1, bytes: 100 << 10 }).await);
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            assert_eq!(disk.files()["spare"].len(), filled_bytes);
         }
     });
 }
