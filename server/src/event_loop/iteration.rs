@@ -172,7 +172,8 @@ impl EventLoop {
         tracking.trim(&cx);
         self.replica.raft().flush(self.front.env.config());
         self.replica.begin_read_round();
-        if self.replica.may_send_proposals(&self.front) {
+        self.replica.send_queued_tick();
+        if self.replica.may_send_proposals(&self.front) && !self.replica.keeps_batch_open() {
             self.replica.update_room(&self.front);
             if self.replica.snapshot_pressure(self.config()) >= 1.0
                 || self.evictor.evict_if_needed(&mut self.replica, &self.front)

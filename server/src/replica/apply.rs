@@ -175,6 +175,7 @@ impl Replica {
             }
         }
         let ClientSink { denials, users, .. } = sink;
+        self.proposals.record_apply();
         self.report_cancellation(was_on_hold);
         self.record_digests(checkpoints, flushes);
         self.record_replay_cost(entries, work);

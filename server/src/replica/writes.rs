@@ -26,12 +26,8 @@ use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
 
-/// Maximum number of in-flight proposals on a single node. One proposal is synced while the next
-/// one accumulates requests. Allowing more would only make each proposal smaller.
-const INFLIGHT_MAX_SINGLE_NODE: usize = 2;
-/// Maximum number of in-flight proposals in a cluster, where each proposal takes an extra round
-/// trip.
-const INFLIGHT_MAX_CLUSTER: usize = 8;
+/// Maximum number of in-flight proposals.
+const INFLIGHT_MAX: usize = 8;
 /// The queue is full when the requests without a sequence number reach this size.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Placeholder for a request's `latest` stamp until the request gets its sequence number.
@@ -281,15 +277,26 @@ impl Replica {
         front.lifecycle.has_started() && !self.is_restoring() && self.status().leader_id() != 0
     }
 
+    /// Returns true if the open batch should collect more requests until the running sync ends. On
+    /// a sole voter, it would share the next sync with later requests anyway.
+    pub(crate) fn keeps_batch_open(&self) -> bool {
+        self.proposals.may_stay_open() && self.is_sole_voter_syncing()
+    }
+
+    /// Returns true if this node is the only voter, and an entry is on its way through the log.
+    pub(super) fn is_sole_voter_syncing(&self) -> bool {
+        self.is_sole_voter()
+            && (self.proposals.proposals_inflight() > 0
+                || self.machine.applied_index() < self.status().last_index())
+    }
+
     /// Numbers and sends queued requests, up to the in-flight limits. Returns false if the driver
     /// did not accept a proposal.
     pub(crate) fn send_proposals(&mut self, env: &Env) -> bool {
-        let inflight_max =
-            if self.is_sole_voter() { INFLIGHT_MAX_SINGLE_NODE } else { INFLIGHT_MAX_CLUSTER };
         let mut is_sent = true;
         while is_sent
             && self.proposals.has_waiting()
-            && self.proposals.proposals_inflight() < inflight_max
+            && self.proposals.proposals_inflight() < INFLIGHT_MAX
             && self.proposals.bytes_inflight() < PROPOSALS_INFLIGHT_BYTES_MAX
             && !self.next_request_awaits_disk_space(env)
             && !self.next_request_awaits_room(env)

@@ -7,6 +7,7 @@ use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_sim::base::fault_counts::{BATCHES_ABORTED, BATCHES_MOVED, FaultCounts};
 use steadfast_sim::plan::{
     Copies, Fault, FileClass, InjectedBug, PlannedFault, PlannedRecovery, Remedy, Target, Trigger,
+    WorkloadKind,
 };
 use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
@@ -95,6 +96,31 @@ fn full_cache_is_restored_and_its_flush_is_undone() {
     for seed in 0..2 {
         assert_eq!(run_scenario("full-restore", seed, None).violations, [], "{seed}");
     }
+}
+
+/// Time is simulated, so the durations count syncs. These workloads close no connection, whose cleanup
+/// could take a sync of its own.
+#[test]
+fn write_on_a_single_node_waits_for_at_most_two_syncs() {
+    const SYNC_MS: u64 = 100;
+    let mut plan = scenario::find("calm").expect("the scenario exists").plan(0);
+    plan.header.clocks.truncate(1);
+    plan.header.mix.kinds = vec![WorkloadKind::Counters, WorkloadKind::Expiry, WorkloadKind::Locks];
+    (plan.header.clients, plan.header.heal_ms) = (12, 8000);
+    (plan.header.segment_bytes, plan.header.snapshot_log_bytes) = (1 << 20, 1 << 20);
+    plan.add_fault(1000, 7000, Fault::SlowDisk { node: Target::Node(1), ms: SYNC_MS });
+    let report = simulate(&plan, None);
+    assert_eq!(report.violations, []);
+    let (mut idle_since, mut waits_ms) = (BTreeMap::new(), Vec::new());
+    for operation in &report.operations {
+        let Some(returned) = operation.returned else { continue };
+        let is_alone = idle_since.insert(&operation.client, returned) <= Some(operation.invoked);
+        if is_alone && operation.request.name() == b"SET" {
+            waits_ms.push((returned - operation.invoked).as_millis() as u64);
+        }
+    }
+    waits_ms.retain(|ms| *ms >= SYNC_MS);
+    assert!(waits_ms.len() > 20 && waits_ms.iter().all(|ms| *ms < SYNC_MS * 5 / 2), "{waits_ms:?}");
 }
 
 /// A new cluster can take its log time only from the wall clocks.

@@ -38,12 +38,19 @@ pub(super) struct PendingReads {
     rounds: ReadRounds<ReplyTo>,
     /// The applied index at the time of the last tick request.
     tick_requested_at: Option<u64>,
+    /// Whether that request has yet to be sent.
+    is_tick_queued: bool,
     seed: Cell<u64>,
 }
 
 impl PendingReads {
     pub(super) const fn new() -> Self {
-        Self { rounds: ReadRounds::new(), tick_requested_at: None, seed: Cell::new(0) }
+        Self {
+            rounds: ReadRounds::new(),
+            tick_requested_at: None,
+            is_tick_queued: false,
+            seed: Cell::new(0),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -203,7 +210,16 @@ impl Replica {
             && self.reads.tick_requested_at != at
             && !self.would_tick_delay_requests(env)
         {
-            self.reads.tick_requested_at = at;
+            (self.reads.tick_requested_at, self.reads.is_tick_queued) = (at, true);
+            env.request_flush();
+        }
+    }
+
+    /// Sends a requested tick. On a sole voter, it waits for the running sync like the open batch,
+    /// which would otherwise have to wait for the tick's sync as well.
+    pub(crate) fn send_queued_tick(&mut self) {
+        if self.reads.is_tick_queued && !self.is_sole_voter_syncing() {
+            self.reads.is_tick_queued = false;
             self.raft.send(DriverRequest::Tick);
         }
     }
