@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Measures the longest event loop iteration during UNLINK, expiry, FLUSHALL and a snapshot (BGREWRITEAOF) of very large data.
+"""Measures the longest event loop iteration during UNLINK, expiry, FLUSHALL and a snapshot (BGREWRITEAOF) of very large data, and while a
+large value makes a full cache defragment.
 
 A second connection sends PING continuously. The CPU time of the event loop thread across two PINGs is an upper bound for the longest
 iteration, even on a busy machine. Prints the maximum of each round in milliseconds, starting with an idle node. With --gate, fails
@@ -102,6 +103,12 @@ def main():
         assert client.call("FT.CREATE", "passages", "SCHEMA", "text", "TEXT") == "+OK"
         results = [longest_iteration_ms(node, client, "UNLINK", *write_passages(client)) for _ in range(options.rounds)]
         report(f"UNLINK of {PASSAGES} indexed texts", results, INDEXED_STALL_MS_MAX)
+        node = Node(processes, options.steadfast, ["--appendfsync", "no", "--maxmemory", "160mb", "--maxmemory-policy", "allkeys-lru"])
+        client = Client(node.start().wait().port)
+        fill(client, 50_000, "MSET", "key:{0} " + "v" * 3500)
+        wait_until("the snapshot is complete", lambda: client.info("aof_rewrite_in_progress") == "0")
+        results = [longest_iteration_ms(node, client, "SET", f"large:{number}", "v" * (2 << 20)) for number in range(options.rounds)]
+        report("SET of 2 MB into a full cache", results)
     if options.gate and too_long:
         sys.exit("\n".join(too_long))
 

@@ -147,8 +147,8 @@ def text(options, processes):
 
 
 def restart_from_snapshot(node, client):
+    client.bgrewriteaof()
     wait_for_snapshot(node)
-    client.save()
     node.kill()
     node.start()
     common.wait_until("the node has started", lambda: common.answers(node.port), 600)
@@ -286,8 +286,8 @@ def replicas(options, processes):
     create_vector_index(clients[restored], "HNSW", matrix.shape[1])
     send_all(clients[restored], vector_writes(matrix, range(options.vectors)))
     clients[restored].delete(*range(2000))  # including the vectors from which the center was computed
+    clients[restored].bgrewriteaof()
     wait_for_snapshot(restored)
-    clients[restored].save()
     restored.kill()
     restored.start().wait()
     for query in queries:

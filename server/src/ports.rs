@@ -42,6 +42,12 @@ pub trait Process {
         (0, 0)
     }
 
+    /// Returns how long background work should pause now, so that the kernel does not throttle the
+    /// process. Call it after each step.
+    fn pause_for_cpu_quota(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Makes the allocator return unused memory to the OS.
     fn release_memory(&self) {}
 

@@ -29,7 +29,7 @@ const FIRST_CLASS_BITS: u32 = 8;
 const VALUE_BYTES_MAX: usize = 256 << 10;
 /// The bytes to copy for each byte that a larger class has taken from a smaller one.
 const COPIES_PER_BYTE: u64 = 32;
-/// The maximum number of times that one call copies the same value.
+/// The maximum number of times that one large write causes the same value to be copied.
 const PASSES_MAX: u64 = 2;
 /// The gaps of a class may take `1 / GAPS_DIVISOR` of the memory limit before anything is copied.
 const GAPS_DIVISOR: u64 = 128;
@@ -121,9 +121,14 @@ impl Defragmenter {
 }
 
 impl Keyspace {
-    /// Copies small values, in proportion to the larger ones that have replaced others since the
-    /// last call. `limit` is the memory limit in bytes, and `index_bytes` is the memory of the search
-    /// indexes. Returns the number of bytes copied.
+    /// Returns whether [`Self::defragment`] has more to copy.
+    pub(crate) const fn is_fragmented(&self) -> bool {
+        self.defragmenter.due_bytes >= BATCH_BYTES as u64
+    }
+
+    /// Copies one batch of small values, if enough larger ones have replaced others. `limit` is the
+    /// memory limit in bytes, and `index_bytes` is the memory of the search indexes. Returns the
+    /// number of bytes copied.
     pub(crate) fn defragment(
         &mut self,
         limit: u64,
@@ -133,12 +138,12 @@ impl Keyspace {
         let mut used = *self.usage.bytes_by_size();
         used[0] += index_bytes;
         self.defragmenter.observe(&used, limit / GAPS_DIVISOR);
-        let mut copied = 0;
-        while let Some(rest) = self.defragmenter.due_bytes.checked_sub(BATCH_BYTES as u64) {
-            self.defragmenter.due_bytes = rest;
-            copied += self.copy_batch(index_bytes as usize, copy_indexes) as u64;
+        if !self.is_fragmented() {
+            return 0;
         }
-        if copied > 0 {
+        self.defragmenter.due_bytes -= BATCH_BYTES as u64;
+        let copied = self.copy_batch(index_bytes as usize, copy_indexes) as u64;
+        if !self.is_fragmented() {
             self.defragmenter.class_max = 0;
         }
         copied

@@ -47,11 +47,17 @@ impl StateMachine {
         self.state.local.lazy_free.step(keys)
     }
 
-    /// Moves small values to new allocations, so that the gaps between them merge. Call it
-    /// regularly: the work is proportional to the larger values that have replaced smaller ones
-    /// since the last call. Returns the number of bytes copied.
+    /// Moves up to about 1 MiB of small values to new allocations, so that the gaps between them
+    /// merge. Call it after applying entries, and again while [`Self::is_fragmented`] holds. The total
+    /// is proportional to the larger values that have replaced smaller ones. Returns the number of
+    /// bytes copied.
     pub fn defragment(&mut self) -> u64 {
         self.state.defragment()
+    }
+
+    /// Returns whether the last call of [`Self::defragment`] has left values to copy.
+    pub fn is_fragmented(&self) -> bool {
+        self.state.is_fragmented()
     }
 
     /// The number of databases and tree nodes that are queued for [`Self::reclaim`].

@@ -386,6 +386,15 @@ fn hit_rate_is_close_to_exact_lru() {
     assert!(hits * 100 > exact_hits * 97, "{hits} of {exact_hits}");
 }
 
+/// Runs all steps of defragmentation that are due, and returns the number of bytes copied.
+pub(crate) fn defragment(world: &mut World) -> u64 {
+    let mut copied = world.machine.defragment();
+    while world.machine.is_fragmented() {
+        copied += world.machine.defragment();
+    }
+    copied
+}
+
 /// Also checks that the copies leave the state and a snapshot in progress unchanged.
 #[test]
 fn values_are_defragmented_only_when_larger_ones_replace_them() {
@@ -400,7 +409,7 @@ fn values_are_defragmented_only_when_larger_ones_replace_them() {
             });
             evict_to_limit(world);
             let digest = world.machine.digest();
-            copied += world.machine.defragment();
+            copied += defragment(world);
             assert_eq!(world.machine.digest(), digest);
         }
         copied
@@ -416,6 +425,26 @@ fn values_are_defragmented_only_when_larger_ones_replace_them() {
     assert_eq!(StateMachine::from(decoder.finish().expect("it is complete")).digest(), digest);
     assert!(write(&mut world, 3060..3300, 6000) > 2 << 20);
     while !world.machine.step_scrub(usize::MAX).expect("the state is intact") {}
+}
+
+#[test]
+fn defragmentation_for_a_large_value_runs_in_steps() {
+    let mut world = configured_world("maxmemory 8mb maxmemory-policy allkeys-lru");
+    let values = std::iter::repeat_n("v".repeat(3500), 2600).chain(["v".repeat(1 << 20)]);
+    let mut steps = Vec::new();
+    for (number, value) in values.enumerate() {
+        assert!(!world.machine.is_fragmented());
+        assert_eq!(world.query(&format!("SET key:{number} {value}")), "Ok");
+        evict_to_limit(&mut world);
+        steps = vec![world.machine.defragment()];
+    }
+    while world.machine.is_fragmented() {
+        steps.push(world.machine.defragment());
+    }
+    assert!(
+        steps.len() > 8 && steps.iter().all(|bytes| (1..1_100_000).contains(bytes)),
+        "{steps:?}"
+    );
 }
 
 /// Writes `count` keys whose names are `prefix` and a number.

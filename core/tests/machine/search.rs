@@ -727,7 +727,7 @@ fn index_is_defragmented_without_changing_any_result() {
             (number >= 4000).then(|| cost(world, "FT.SEARCH i all~(a3*|@n:[0~2000]) WITHSCORES"))
         });
         assert_eq!(one, other);
-        copied += worlds[0].machine.defragment();
+        copied += crate::eviction::defragment(&mut worlds[0]);
     }
     assert!(copied > 4 << 20, "{copied} bytes");
     assert_eq!(worlds[0].machine.digest(), worlds[1].machine.digest());

@@ -175,10 +175,10 @@ impl EventLoop {
         self.replica.send_queued_tick();
         if self.replica.may_send_proposals(&self.front) && !self.replica.keeps_batch_open() {
             self.replica.update_room(&self.front);
-            if self.replica.snapshot_pressure(self.config()) >= 1.0
+            if self.replica.writes_await_background_work(self.config())
                 || self.evictor.evict_if_needed(&mut self.replica, &self.front)
             {
-                return; // the next applied entry or snapshot step triggers another flush
+                return; // the next applied entry or background step triggers another flush
             }
             if !self.replica.send_proposals(&self.front.env) {
                 return;

@@ -11,7 +11,9 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::{EventLoop, SharedEventLoop, group_commit, searches, timers};
+use crate::frontend::Frontend;
 use crate::lifecycle::FatalError;
+use crate::replica::Replica;
 use crate::replica::snapshot::SnapshotPacer;
 
 /// An iteration stops taking events from the Raft driver after this long. Many events can
@@ -29,12 +31,13 @@ pub(crate) fn spawn(
     event_loop: &SharedEventLoop,
     events: mpsc::Receiver<DriverEvent>,
 ) {
-    let snapshot_stepped = Rc::new(Notify::new());
-    tasks.spawn_local(receive(Rc::clone(event_loop), events, Rc::clone(&snapshot_stepped)));
+    // Notified after each step of the work that writes may have to wait for.
+    let stepped = Rc::new(Notify::new());
+    tasks.spawn_local(receive(Rc::clone(event_loop), events, Rc::clone(&stepped)));
     tasks.spawn_local(group_commit::flush(Rc::clone(event_loop)));
     tasks.spawn_local(timers::run(Rc::clone(event_loop)));
-    tasks.spawn_local(save_snapshots(Rc::clone(event_loop), snapshot_stepped));
-    tasks.spawn_local(free_deleted(Rc::clone(event_loop)));
+    tasks.spawn_local(save_snapshots(Rc::clone(event_loop), Rc::clone(&stepped)));
+    tasks.spawn_local(free_deleted(Rc::clone(event_loop), stepped));
     tasks.spawn_local(continue_searches(Rc::clone(event_loop)));
 }
 
@@ -43,7 +46,7 @@ pub(crate) fn spawn(
 async fn receive(
     event_loop: SharedEventLoop,
     mut events: mpsc::Receiver<DriverEvent>,
-    snapshot_stepped: Rc<Notify>,
+    stepped: Rc<Notify>,
 ) {
     while let Some(first) = events.recv().await {
         let until = event_loop.borrow().front.env.now() + ITERATION_MAX;
@@ -55,14 +58,10 @@ async fn receive(
                 event_loop.borrow_mut().settle();
                 restore(&event_loop, index, chunks).await;
             } else {
-                // When memory is short, entries that change the state wait for the snapshot in
-                // progress.
-                if matches!(event, DriverEvent::Apply { .. })
-                    && snapshot_pressure(&event_loop) >= 1.0
-                {
+                if matches!(event, DriverEvent::Apply { .. }) && writes_must_wait(&event_loop) {
                     event_loop.borrow_mut().settle();
-                    while snapshot_pressure(&event_loop) >= 1.0 {
-                        snapshot_stepped.notified().await;
+                    while writes_must_wait(&event_loop) {
+                        stepped.notified().await;
                     }
                 }
                 event_loop.borrow_mut().handle_event(event);
@@ -79,9 +78,9 @@ async fn receive(
     event_loop.borrow_mut().stop(Err(FatalError::ReplicationGone));
 }
 
-fn snapshot_pressure(event_loop: &SharedEventLoop) -> f64 {
+fn writes_must_wait(event_loop: &SharedEventLoop) -> bool {
     let event_loop = event_loop.borrow();
-    event_loop.replica.snapshot_pressure(event_loop.config())
+    event_loop.replica.writes_await_background_work(event_loop.config())
 }
 
 /// Reads a snapshot as its chunks arrive, and replaces the state with it.
@@ -113,63 +112,64 @@ async fn save_snapshots(event_loop: SharedEventLoop, stepped: Rc<Notify>) {
     loop {
         started.notified().await;
         let mut pacer = SnapshotPacer::default();
-        loop {
-            let Some(chunks) = event_loop.borrow().replica.snapshots().output() else { break };
+        while event_loop.borrow().replica.snapshots().is_encoding() {
             wait_for_receivers(&event_loop).await;
-            let permit = chunks.clone().reserve_owned().await;
-            let (pause, frozen_bytes) = {
+            let pause = {
                 let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
-                let bytes = pacer.next_step(front.env.config());
-                let took = replica.step_snapshot(front, &chunks, permit.ok(), bytes);
+                let took = replica.step_snapshot(front, pacer.next_step(front.env.config()));
                 replica.begin_freeing(); // frees the values that were retained for this step
-                stepped.notify_one();
-                if replica.proposals().has_waiting() {
-                    front.env.request_flush(); // the proposals may have been waiting for this step
-                }
+                resume_writes(front, replica, &stepped);
                 let Some(took) = took else { break };
-                // During a shutdown, there is no need to pause for clients. Evicted keys free their
-                // memory only once the snapshot has written them.
-                let pressure = if front.lifecycle.is_closing() || replica.clients_await_room(front)
-                {
-                    1.0
-                } else {
-                    replica.snapshot_pressure(front.env.config())
-                };
-                (pacer.pause(took, pressure), replica.machine().frozen_bytes())
+                pacer.begin_pause(front, replica, took)
             };
             match pause {
                 None => continue,
                 Some(Duration::ZERO) => yield_now().await,
                 Some(pause) => sleep(pause).await,
             }
-            let event_loop = event_loop.borrow();
-            pacer.record_retained(
-                event_loop.config(),
-                event_loop.machine().frozen_bytes().saturating_sub(frozen_bytes),
-            );
+            let EventLoop { front, replica, .. } = &*event_loop.borrow();
+            pacer.end_pause(front.env.config(), replica);
         }
         event_loop.borrow_mut().replica.end_snapshot_copies();
     }
 }
 
-/// Waits until every receiver of a snapshot copy can accept more data.
+/// Lets the writes that have waited for a background step check whether they may continue.
+fn resume_writes(front: &Frontend, replica: &Replica, stepped: &Notify) {
+    stepped.notify_one();
+    if replica.proposals().has_waiting() {
+        front.env.request_flush();
+    }
+}
+
+/// Waits until every receiver of the snapshot can accept more data.
 async fn wait_for_receivers(event_loop: &SharedEventLoop) {
     loop {
-        let Some(full) = event_loop.borrow().replica.snapshots().full_receiver() else { return };
+        let Some(full) = event_loop.borrow().replica.snapshots().full_receiver() else { break };
         let began = event_loop.borrow().front.env.now();
         drop(timeout(RECEIVER_CHECK_EVERY, full.reserve()).await);
         let EventLoop { front, replica, .. } = &mut *event_loop.borrow_mut();
         replica.record_snapshot_delay(front, front.env.now().saturating_sub(began));
     }
+    let Some(log) = event_loop.borrow().replica.snapshots().log_output().cloned() else { return };
+    drop(log.reserve().await); // only this task sends, so the capacity stays free
 }
 
-/// Frees the deleted values that an iteration left in the free queue.
-async fn free_deleted(event_loop: SharedEventLoop) {
+/// Frees the deleted values that an iteration left in the free queue, and continues its
+/// defragmentation.
+async fn free_deleted(event_loop: SharedEventLoop, stepped: Rc<Notify>) {
     let has_garbage = event_loop.borrow().replica.garbage_notify();
     loop {
         has_garbage.notified().await;
-        while !event_loop.borrow_mut().replica.free_step() {
-            sleep(FREE_PAUSE).await;
+        loop {
+            if event_loop.borrow_mut().replica.defragment_step() {
+                resume_writes(&event_loop.borrow().front, &event_loop.borrow().replica, &stepped);
+                yield_now().await;
+            } else if event_loop.borrow_mut().replica.free_step() {
+                break;
+            } else {
+                sleep(FREE_PAUSE).await;
+            }
         }
     }
 }

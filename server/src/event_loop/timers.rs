@@ -151,7 +151,7 @@ impl EventLoop {
     fn sample_stats(&mut self, now: Duration) {
         let (stats, status) = (&mut self.front.stats, self.replica.status());
         stats.sample(&self.front.env, self.replica.machine().used_bytes(), now);
-        let is_saving = self.replica.snapshots().is_encoding() || status.is_saving();
+        let is_saving = self.replica.snapshots().log_output().is_some() || status.is_saving();
         stats.activity.saves.update(is_saving, status.last_save_ms(), now);
         let events = &mut stats.activity.events;
         events.observe_leader(status.leader_id(), status.term(), || self.front.env.wall_ms());

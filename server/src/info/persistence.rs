@@ -32,7 +32,7 @@ pub(super) fn persistence(
         out.put("loading_start_time", node.wall_us() / 1_000_000 - node.uptime().as_secs());
         out.put("loading_eta_seconds", 1);
     }
-    let (peak, last_peak) = saves.peak_frozen_bytes();
+    let (peak, last_peak) = saves.peak_frozen_bytes(node.replica.snapshots().is_encoding());
     // There is no fork. A snapshot copies only the data that changes while it is written.
     out.put("current_cow_peak", peak);
     out.put("current_cow_size", node.machine().frozen_bytes());

@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::os::fd::AsRawFd;
-use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use steadfast_replication::ports::LISTENER_CONNECTIONS_MAX;
 
 use super::SystemProcess;
+use super::cgroups::control_groups;
 use crate::config::{Config, ShardSettings};
 use crate::ports::Process;
 
@@ -89,13 +89,9 @@ pub fn detect_memory_limit(config: &mut Config) {
     if config.memory_limit > 0 {
         return;
     }
-    let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let groups = cgroups.lines().filter_map(|line| line.rsplit(':').next());
     let limits = CONTROL_GROUPS.iter().flat_map(|(root, name)| {
-        let ancestors = groups.clone().flat_map(|group| Path::new(group).ancestors());
-        ancestors.filter_map(move |group| {
-            let group = group.strip_prefix("/").ok()?;
-            let text = fs::read_to_string(Path::new(root).join(group).join(name)).ok()?;
+        control_groups(root).into_iter().filter_map(move |group| {
+            let text = fs::read_to_string(group.join(name)).ok()?;
             text.trim().parse().ok().filter(|bytes| *bytes < NO_LIMIT_BYTES)
         })
     });

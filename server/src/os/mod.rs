@@ -11,8 +11,10 @@
 
 mod allocator;
 mod apply_record;
+mod cgroups;
 mod clients;
 mod clock;
+mod cpu_quota;
 #[cfg(target_os = "linux")]
 mod dir_watch;
 mod direct;

@@ -1,5 +1,6 @@
 //! Process statistics and control.
 
+use std::cell::RefCell;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,6 +9,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use rustix::system::uname;
 use steadfast_status::PeerTrust;
 
+use super::cpu_quota::CpuQuota;
 use super::{Credentials, allocator, disk, platform, service, spill, watchdog};
 use crate::config::LogSettings;
 use crate::ports::{FileReport, Process, ProcessUsage, StopCause};
@@ -17,13 +19,14 @@ use crate::ports::{FileReport, Process, ProcessUsage, StopCause};
 pub struct SystemProcess {
     credentials: Option<Credentials>,
     file_report: Arc<Mutex<FileReport>>,
+    cpu_quota: RefCell<CpuQuota>,
 }
 
 impl SystemProcess {
     /// Returns the process of a node that uses these TLS credentials. Another thread updates
     /// `file_report`.
-    pub const fn new(credentials: Credentials, file_report: Arc<Mutex<FileReport>>) -> Self {
-        Self { credentials: Some(credentials), file_report }
+    pub fn new(credentials: Credentials, file_report: Arc<Mutex<FileReport>>) -> Self {
+        Self { credentials: Some(credentials), file_report, cpu_quota: RefCell::default() }
     }
 }
 
@@ -52,6 +55,10 @@ impl Process for SystemProcess {
 
     fn spilled_bytes(&self) -> (u64, u64) {
         spill::spilled_bytes()
+    }
+
+    fn pause_for_cpu_quota(&self) -> Duration {
+        self.cpu_quota.borrow_mut().pause()
     }
 
     fn release_memory(&self) {

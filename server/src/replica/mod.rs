@@ -109,7 +109,7 @@ pub(crate) struct Replica {
     refused: Vec<RefusedRequest>,
     /// No flush was applied after this Unix time in milliseconds.
     last_flush_ms: u64,
-    /// Notified when deleted values remain to be freed.
+    /// Notified when values remain to be freed or defragmented.
     has_garbage: Rc<Notify>,
 }
 
@@ -305,16 +305,32 @@ impl Replica {
         self.machine.reclaim(FREED_KEYS_PER_STEP)
     }
 
-    /// Frees some deleted values, and leaves the rest to the task that waits for
-    /// [`Self::garbage_notify`]. Also merges the gaps that the freed values have left.
+    /// Frees some deleted values and merges some of the gaps that they have left. Leaves the rest to
+    /// the task that waits for [`Self::garbage_notify`].
     pub(crate) fn begin_freeing(&mut self) {
         self.machine.defragment();
-        if !self.free_step() {
+        if !self.free_step() || self.machine.is_fragmented() {
             self.has_garbage.notify_one();
         }
     }
 
-    /// Returns a handle that is notified when deleted values remain to be freed.
+    /// Continues a defragmentation. Returns false if none was in progress.
+    pub(crate) fn defragment_step(&mut self) -> bool {
+        let is_due = self.machine.is_fragmented();
+        if is_due {
+            self.machine.defragment();
+            self.progress.record_progress(); // writes are waiting for this
+        }
+        is_due
+    }
+
+    /// Returns true if no write may be proposed or applied before a snapshot or a defragmentation
+    /// has taken another step. Such a write could take the process over its memory limit.
+    pub(crate) fn writes_await_background_work(&self, config: &Config) -> bool {
+        self.snapshot_pressure(config) >= 1.0 || self.machine.is_fragmented()
+    }
+
+    /// Returns a handle that is notified when values remain to be freed or defragmented.
     pub(crate) fn garbage_notify(&self) -> Rc<Notify> {
         Rc::clone(&self.has_garbage)
     }

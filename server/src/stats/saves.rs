@@ -23,6 +23,10 @@ impl SaveStats {
     /// Records the start of a snapshot.
     pub(crate) fn begin(&mut self, now: Duration) {
         self.began = Some(now);
+    }
+
+    /// Records the start of any copy-on-write, including one that is only for the RDB file.
+    pub(crate) fn reset_frozen_bytes(&mut self) {
         self.peak_frozen_bytes = [0, self.peak_frozen_bytes[0]];
     }
 
@@ -32,8 +36,8 @@ impl SaveStats {
     }
 
     /// Returns the peak retained bytes of the snapshot in progress and of the last finished one.
-    pub(crate) fn peak_frozen_bytes(&self) -> (u64, u64) {
-        if self.began.is_some() {
+    pub(crate) fn peak_frozen_bytes(&self, is_encoding: bool) -> (u64, u64) {
+        if is_encoding {
             (self.peak_frozen_bytes[0], self.peak_frozen_bytes[1])
         } else {
             (0, self.peak_frozen_bytes[0])
@@ -67,7 +71,7 @@ mod tests {
         saves.update(true, 0, at(2));
         saves.record_frozen_bytes(300);
         saves.record_frozen_bytes(200);
-        assert_eq!((saves.count, saves.peak_frozen_bytes()), (0, (300, 0)));
+        assert_eq!((saves.count, saves.peak_frozen_bytes(true)), (0, (300, 0)));
         saves.update(false, 9, at(4));
         assert_eq!(saves.count, 1);
         assert_eq!(

@@ -13,6 +13,7 @@ use steadfast_replication::membership::Member;
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::wire::PeerFrame;
 use steadfast_server::config::{Config, Persistence, ServerMode, ShardSettings};
+use steadfast_server::ports::Process;
 use steadfast_server::run::{NodeDependencies, Placement, run};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
@@ -473,7 +474,7 @@ fn add_node(
             shard_net: Box::new(net),
             disk: Arc::new(disk),
             clock: Arc::new(clock.clone()),
-            process: Rc::new(()),
+            process: Rc::new(SimulatedProcess),
             seed: crate::base::rng::random_at(host.seed, "node", id * 1000 + start),
             observer: Rc::new(observer),
             placement: Placement::Tasks,
@@ -530,6 +531,16 @@ impl Tap for RaftTracer {
 
     fn received(&self, _from: u64, to: u64, body: &[u8]) {
         self.record(to, body, EventKind::Received);
+    }
+}
+
+/// A process that is always close to its CPU quota. Computation takes no simulated time, so nothing
+/// could otherwise happen during a snapshot.
+struct SimulatedProcess;
+
+impl Process for SimulatedProcess {
+    fn pause_for_cpu_quota(&self) -> Duration {
+        Duration::from_millis(1)
     }
 }
 

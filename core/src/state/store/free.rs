@@ -4,7 +4,12 @@ use crate::keyspace::cow::WriteProgress;
 use crate::state::State;
 
 impl State {
-    /// Defragments the heap if there is a memory limit. Returns the number of bytes copied.
+    /// Returns whether [`Self::defragment`] has more to copy.
+    pub(crate) fn is_fragmented(&self) -> bool {
+        self.replicated.keyspace.is_fragmented() && self.memory_limit().is_some()
+    }
+
+    /// Runs one step of defragmentation if there is a memory limit. Returns the number of bytes copied.
     pub(crate) fn defragment(&mut self) -> u64 {
         let Some(limit) = self.memory_limit() else { return 0 };
         let (keyspace, indexes) = (&mut self.replicated.keyspace, &mut self.replicated.indexes);

@@ -1,9 +1,12 @@
 //! Snapshots on demand (BGSAVE and LASTSAVE) and automatic snapshots, while the node serves
 //! commands.
 
+use std::fs;
+
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, wait_for};
+use crate::harness::{Client, Node, TempDir, query, wait_for};
+use crate::rdb_saves::{assert_replies, contains};
 
 /// Writes the value to 5000 keys.
 fn fill(client: &mut Client, value: &str) {
@@ -30,9 +33,9 @@ fn bgsave_runs_concurrently_with_writes() {
     let mut node = Node::start(dir.path(), &[]);
     let mut client = node.client();
     let value = "v".repeat(1000);
-    fill(&mut client, &value);
     for round in 1..=3 {
         let before = node.info("snapshot_index").expect("INFO has the field");
+        fill(&mut client, &value);
         let started = client.call(&["BGSAVE"]).expect("the node is serving");
         assert_eq!(started, Reply::Status(b"Background saving started".as_slice().into()));
         let mut written = 0;
@@ -72,6 +75,61 @@ fn bgsave_runs_concurrently_with_writes() {
     assert_eq!(error, "ERR syntax error");
     let scheduled = client.call(&["BGSAVE", "SCHEDULE"]).expect("the node is serving");
     assert_eq!(scheduled, Reply::Status(b"Background saving started".as_slice().into()));
+}
+
+/// Each `fill` logs as much as the state holds.
+#[test]
+fn save_stores_a_snapshot_only_after_a_long_log() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    for (marker, is_log_long) in
+        [("first", true), ("second", false), ("third", true), ("last", false)]
+    {
+        let before = index(&node, "snapshot_index");
+        if is_log_long {
+            fill(&mut client, &"v".repeat(1000));
+        }
+        assert_replies(&mut client, &[(&format!("SET marker {marker}"), "OK"), ("SAVE", "OK")]);
+        assert!(contains(&dir.path().join("dump.rdb"), marker));
+        assert_eq!(index(&node, "snapshot_index") > before, is_log_long, "{marker}");
+    }
+    assert_eq!(node.info("aof_last_bgrewrite_status").as_deref(), Some("ok"));
+    assert_replies(&mut client, &[("SET marker unsaved", "OK")]);
+    node.kill();
+    node.restart();
+    assert_replies(&mut node.client(), &[("GET marker", "unsaved"), ("DBSIZE", "5001")]);
+}
+
+/// The state machine encodes one snapshot at a time.
+#[test]
+fn save_succeeds_although_snapshots_for_the_log_replace_its_own() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    fill(&mut client, &"v".repeat(4000));
+    assert_replies(&mut client, &[("SAVE", "OK")]);
+    let has_begun = || {
+        fs::read_dir(dir.path())
+            .unwrap()
+            .any(|it| it.unwrap().path().extension() == Some("part".as_ref()))
+    };
+    for round in 0..5 {
+        let marker = format!("round-{round}");
+        assert_replies(&mut client, &[(&format!("SET marker {marker}"), "OK")]);
+        query(&mut client, "BGSAVE");
+        let is_saved = || node.info("rdb_bgsave_in_progress").as_deref() == Some("0");
+        while !has_begun() && !is_saved() {}
+        wait_for("the save finishes", || {
+            query(&mut client, "BGREWRITEAOF");
+            is_saved().then_some(())
+        });
+        assert_eq!(node.info("rdb_last_bgsave_status").as_deref(), Some("ok"));
+        assert!(contains(&dir.path().join("dump.rdb"), &marker));
+        wait_for("the snapshots end", || {
+            (index(&node, "aof_rewrite_in_progress") == 0).then_some(())
+        });
+    }
 }
 
 /// Parts of a large value that a snapshot retained are freed afterwards, even without further

@@ -1,8 +1,9 @@
 //! Schedules and reports saves of the RDB file `dbfilename` for SAVE, BGSAVE, `save` rules,
 //! FLUSHALL and shutdown.
 //!
-//! A save requests a snapshot, and receives a copy of the snapshot's bytes as they are encoded
-//! (`replica/snapshot/receivers.rs`). A thread converts them and writes the file (`file.rs`).
+//! A save receives a copy of a snapshot's bytes as they are encoded
+//! (`replica/snapshot/receivers.rs`). A thread converts them and writes the file (`file.rs`). The
+//! snapshot itself is stored only if that shortens the next start (`replica/snapshot/replay_cost.rs`).
 
 mod file;
 
@@ -30,14 +31,15 @@ use crate::redis_format::RdbCompatibility;
 
 /// How long the `save` rules wait before retrying a failed save, as in Redis.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Maximum number of snapshot attempts for one save. A node aborts at most two snapshots in a row
-/// to free memory.
-const ATTEMPTS_MAX: u32 = 3;
+/// Maximum number of snapshot attempts for one save. The first can be replaced by a snapshot for
+/// the log, and a node aborts at most two snapshots in a row to free memory.
+const ATTEMPTS_MAX: u32 = 4;
 /// A save fails if the snapshot that it requested has not started within this time.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// How long a shutdown waits for a final save that only the `save` rules ask for, if the log has
-/// the data. `docker stop` kills the process after ten seconds.
+/// the data. It gives up earlier if the save is too slow to finish by then. `docker stop` kills the
+/// process after ten seconds.
 const FINAL_SAVE_MAX: Duration = Duration::from_secs(7);
 
 /// A save error with the path of the file.
@@ -294,14 +296,14 @@ impl RdbSaves {
         ended(self) > before
     }
 
-    fn step(&mut self, replica: &mut Replica, front: &Frontend, now: Duration) {
+    fn step(&mut self, replica: &mut Replica, front: &mut Frontend, now: Duration) {
         let Some(save) = &self.current else {
             let rules = front.env.config().persistence.save_rules();
             if Self::can_save(replica, front)
                 && !front.lifecycle.is_closing()
                 && let Some(cause) = self.take_cause(rules, &replica.machine, now)
             {
-                self.begin_automatic_save(replica, front, cause);
+                self.begin_automatic_save(front, cause);
             }
             return;
         };
@@ -317,9 +319,19 @@ impl RdbSaves {
             {
                 self.end(replica, front, Err(SaveError::NoSnapshot));
             }
-            SaveStage::AwaitingSnapshot { .. } => {}
-            // The save ends only once the snapshot is stored, so that a client can rely on the log
-            // having been compacted.
+            SaveStage::AwaitingSnapshot { .. }
+                if replica.is_saving() || !Self::can_save(replica, front) => {}
+            // Nothing replaces a snapshot for the log, so a second attempt uses one.
+            SaveStage::AwaitingSnapshot { .. }
+                if save.attempts > 0 || replica.is_snapshot_due_with_save() =>
+            {
+                replica.request_snapshot();
+            }
+            SaveStage::AwaitingSnapshot { .. } => {
+                let (index, compatibility) = replica.begin_encoding(front, None);
+                self.copy_snapshot_to_file(replica, front, index, compatibility);
+            }
+            // A save that stores its snapshot ends only once both files are complete.
             SaveStage::Writing { index, .. }
                 if replica.status().snapshot_index() < index && replica.is_saving() => {}
             SaveStage::Writing { .. } => self.take_save_result(replica, front),
@@ -331,11 +343,10 @@ impl RdbSaves {
         front.lifecycle.is_serving() && !replica.is_restoring() && replica.check_health().is_ok()
     }
 
-    fn begin_automatic_save(&mut self, replica: &mut Replica, front: &Frontend, cause: SaveCause) {
+    fn begin_automatic_save(&mut self, front: &Frontend, cause: SaveCause) {
         let now = front.env.now();
         let stage = SaveStage::AwaitingSnapshot { deadline: now + SNAPSHOT_WAIT_MAX };
         self.begin(now, cause, stage);
-        replica.request_snapshot();
     }
 
     fn catch_up_for_save(
@@ -368,7 +379,6 @@ impl RdbSaves {
             );
         }
         self.await_snapshot(front);
-        replica.request_snapshot();
     }
 
     fn await_snapshot(&mut self, front: &Frontend) {
@@ -431,8 +441,7 @@ impl RdbSaves {
             Err(TryRecvError::Empty) => return,
             Err(TryRecvError::Disconnected) => Err(SaveError::ThreadEnded),
             Ok(Err(SaveError::Interrupted)) if *attempts < ATTEMPTS_MAX => {
-                self.await_snapshot(front);
-                return replica.request_snapshot();
+                return self.await_snapshot(front);
             }
             Ok(result) => result,
         };
@@ -476,7 +485,13 @@ impl RdbSaves {
     /// Returns true if shutdown must keep the log open for a save. Cancels the save in progress,
     /// and starts the final save if one is required.
     pub(crate) fn delays_shutdown(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
-        let is_overdue = self.final_save_deadline.is_some_and(|at| front.env.now() >= at);
+        // The estimate is rough, so a save that is only slightly behind gets its time.
+        let now = front.env.now();
+        let ends_at = now + replica.remaining_snapshot_time(now) * 2 / 3;
+        let is_overdue = self.final_save_deadline.is_some_and(|at| ends_at >= at);
+        if is_overdue {
+            self.final_save_deadline = Some(now); // a cancelled save has no estimate
+        }
         if self.has_handled_shutdown && !is_overdue {
             return self.current.is_some();
         }
@@ -514,7 +529,7 @@ impl RdbSaves {
             is_optional.then(|| front.lifecycle.closing_since() + FINAL_SAVE_MAX);
         // so that clients of the leader do not have to wait for the save
         replica.raft.send(DriverRequest::TransferLeadership { to: None });
-        self.begin_automatic_save(replica, front, SaveCause::Shutdown);
+        self.begin_automatic_save(front, SaveCause::Shutdown);
         true
     }
 }

@@ -7,6 +7,7 @@
 //! Installing a snapshot skips entries, along with their replies and messages. Requests in those
 //! entries get an "applied, reply lost" error, and subscribers are disconnected.
 
+mod pacer;
 mod rdb_stream;
 mod receivers;
 mod replay_cost;
@@ -14,12 +15,13 @@ mod restore;
 mod save;
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_replication::storage::StateChunk;
 use tokio::sync::{Notify, mpsc};
 
-pub(crate) use save::SnapshotPacer;
+pub(crate) use pacer::SnapshotPacer;
 
 use rdb_stream::DumpRequests;
 use receivers::SnapshotCopies;
@@ -31,24 +33,36 @@ use restore::ActiveRestore;
 pub(crate) struct Snapshots {
     /// Set if a snapshot was requested and has not begun yet.
     is_requested: bool,
-    /// The destination of the snapshot that is being encoded.
-    output: Option<mpsc::Sender<StateChunk>>,
+    encoding: Option<Encoding>,
     copies: SnapshotCopies,
     dumps: DumpRequests,
     replay_work: ReplayWork,
+    /// The size of all entries that this process has applied.
+    applied_bytes: u64,
     restore: Option<ActiveRestore>,
     started_notify: Rc<Notify>,
+}
+
+/// A snapshot that is being encoded.
+#[derive(Debug)]
+struct Encoding {
+    /// The channel to the log writer, or `None` if the snapshot is only for the RDB file.
+    log_output: Option<mpsc::Sender<StateChunk>>,
+    /// When it began, on the monotonic clock.
+    began: Duration,
+    /// The bytes that are encoded so far.
+    bytes: u64,
 }
 
 impl Snapshots {
     /// Returns true if a snapshot is being encoded.
     pub(crate) const fn is_encoding(&self) -> bool {
-        self.output.is_some()
+        self.encoding.is_some()
     }
 
-    /// Returns the destination of the snapshot that is being encoded.
-    pub(crate) fn output(&self) -> Option<mpsc::Sender<StateChunk>> {
-        self.output.clone()
+    /// Returns the channel to the log writer, if it stores the snapshot that is being encoded.
+    pub(crate) fn log_output(&self) -> Option<&mpsc::Sender<StateChunk>> {
+        self.encoding.as_ref()?.log_output.as_ref()
     }
 
     /// Returns a handle that is notified when a snapshot begins.
@@ -64,6 +78,7 @@ impl Snapshots {
     /// Adds the size and instruction cost of applied entries to the replay estimate.
     pub(super) const fn record_applied(&mut self, payload_bytes: usize, instructions: u64) {
         self.replay_work.add(payload_bytes, instructions);
+        self.applied_bytes += payload_bytes as u64;
     }
 
     /// Returns a channel with a copy of the snapshot that has just begun, for writing the RDB file.

@@ -33,6 +33,10 @@ impl SnapshotCopies {
         receiver
     }
 
+    pub(super) const fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     pub(super) fn cancel_file(&mut self) {
         self.file = None;
     }

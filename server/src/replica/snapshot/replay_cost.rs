@@ -15,6 +15,10 @@ const DUE_INSTRUCTIONS: u64 = 2 * INSTRUCTIONS_PER_SECOND;
 const DUE_SNAPSHOT_MULTIPLE: u64 = 8;
 /// A snapshot is taken at shutdown if it saves at least this much work at the next startup.
 const SHUTDOWN_SAVING_INSTRUCTIONS: u64 = INSTRUCTIONS_PER_SECOND / 10;
+/// A save also stores its snapshot if the replay costs more than `1 / SAVE_DIVISOR` of it, or if the
+/// state is smaller than `SMALL_STATE_BYTES`.
+const SAVE_DIVISOR: u64 = 4;
+const SMALL_STATE_BYTES: u64 = 4 << 20;
 /// The maximum time to wait for a snapshot, measured from the start of the shutdown. `docker stop`
 /// kills the process after ten seconds.
 const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -79,6 +83,12 @@ pub(super) const fn is_due(replay_instructions: u64, state_bytes: u64, node_id: 
     // All members compute the same replay cost. Staggering the limits keeps them from writing their
     // snapshots at the same time.
     replay_instructions > limit / 8 * (8 + node_id.wrapping_sub(1) % 8)
+}
+
+/// Returns true if a snapshot that is encoded for an RDB file is worth writing a second time.
+pub(super) const fn is_due_with_save(replay_instructions: u64, state_bytes: u64) -> bool {
+    state_bytes < SMALL_STATE_BYTES
+        || replay_instructions > SNAPSHOT_INSTRUCTIONS_PER_BYTE * state_bytes / SAVE_DIVISOR
 }
 
 /// Returns true if a snapshot at shutdown saves more work than it costs, and is likely to finish in

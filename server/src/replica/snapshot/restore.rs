@@ -93,7 +93,7 @@ impl Replica {
     /// Starts replacing the state with the snapshot at `index`. Aborts any local snapshot in
     /// progress, which would be older.
     pub(crate) fn begin_restore(&mut self, config: &Config, index: u64) {
-        if self.snapshots.output.take().is_some() {
+        if self.snapshots.encoding.take().is_some() {
             self.machine.abandon_snapshot();
         }
         let discards_old_state = config.is_memory_short(self.machine.used_bytes());

@@ -2,66 +2,28 @@
 //!
 //! Encoding runs in small steps between iterations of the event loop, no faster than the disk
 //! accepts the output. If data changes in the meantime, the state machine retains the old version
-//! (copy-on-write). The more it retains, the larger the steps become. If the retained data exceeds
-//! the spare memory, writes wait for the snapshot.
+//! (copy-on-write). If the retained data exceeds the spare memory, writes wait for the snapshot.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_replication::api::DriverRequest;
-use steadfast_replication::storage::{CHUNKS_MAX, StateChunk};
-use tokio::sync::mpsc;
+use steadfast_replication::storage::StateChunk;
+use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::Snapshots;
-use super::replay_cost::{is_due, is_due_at_shutdown};
+use super::replay_cost::{is_due, is_due_at_shutdown, is_due_with_save};
+use super::{Encoding, Snapshots};
 use crate::config::Config;
 use crate::frontend::Frontend;
 use crate::redis_format::RdbCompatibility;
 use crate::replica::Replica;
 
-/// The pause after a step, as a multiple of the step's duration. The event loop thus spends at most
-/// a quarter of its time on a snapshot, unless writes force it to catch up.
-const PAUSE_FACTOR: u32 = 3;
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// The maximum step size while catching up, as a multiple of the normal size.
-const STEP_FACTOR_MAX: usize = 4;
 /// Once this many consecutive snapshots have been abandoned to free memory, writes wait until the
 /// next snapshot is complete.
 const ABANDONED_MAX: u32 = 2;
-
-/// Chooses the size of snapshot steps and the pauses between them.
-#[derive(Default)]
-pub(crate) struct SnapshotPacer {
-    /// The bytes to write before the next pause.
-    pending_bytes: usize,
-}
-
-impl SnapshotPacer {
-    /// Returns the size of the next step, in bytes.
-    pub(crate) fn next_step(&mut self, config: &Config) -> usize {
-        let normal_bytes = config.snapshot_step_bytes;
-        let bytes = self.pending_bytes.clamp(normal_bytes, STEP_FACTOR_MAX * normal_bytes);
-        self.pending_bytes = self.pending_bytes.saturating_sub(bytes);
-        bytes
-    }
-
-    /// Returns the pause after a step of the given duration, shortened by
-    /// [`Replica::snapshot_pressure`]. Returns `None` if the next step follows immediately.
-    pub(crate) fn pause(&self, elapsed: Duration, pressure: f64) -> Option<Duration> {
-        (self.pending_bytes == 0)
-            .then(|| (elapsed * PAUSE_FACTOR).max(PAUSE_MIN).mul_f64(1.0 - pressure.min(1.0)))
-    }
-
-    /// Records that writes caused `bytes` to be retained during a pause, so that the next steps can
-    /// catch up. Retaining a key costs several times as much as encoding it. Under heavy writes, a
-    /// snapshot that took only one step per pause would end up copying nearly all keys.
-    pub(crate) fn record_retained(&mut self, config: &Config, bytes: u64) {
-        let max_bytes = CHUNKS_MAX * STEP_FACTOR_MAX * config.snapshot_step_bytes;
-        self.pending_bytes = usize::try_from(bytes.saturating_mul(config.snapshot_pace))
-            .map_or(max_bytes, |pending_bytes| pending_bytes.min(max_bytes));
-    }
-}
+/// How long a snapshot runs before its speed is used to estimate its end.
+const ESTIMATE_AFTER: Duration = Duration::from_secs(1);
 
 impl Replica {
     pub(crate) const fn snapshots(&self) -> &Snapshots {
@@ -74,9 +36,32 @@ impl Replica {
         self.raft.request_snapshot();
     }
 
-    /// Returns true if a snapshot is requested, being encoded, or not yet durable.
+    /// Returns true if a snapshot for the log is requested, being encoded, or not yet durable.
     pub(crate) fn is_saving(&self) -> bool {
-        self.snapshots.is_requested || self.snapshots.is_encoding() || self.status().is_saving()
+        self.snapshots.is_requested
+            || self.snapshots.log_output().is_some()
+            || self.status().is_saving()
+    }
+
+    /// Returns true if the snapshot for an RDB file should also be stored, to shorten the next start.
+    pub(crate) fn is_snapshot_due_with_save(&mut self) -> bool {
+        let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
+        is_due_with_save(work, self.machine.used_bytes())
+    }
+
+    /// Estimates the time until the snapshot in progress is encoded. Returns zero if there is none,
+    /// or if it has only just begun.
+    pub(crate) fn remaining_snapshot_time(&self, now: Duration) -> Duration {
+        let Some(Encoding { began, bytes, .. }) = self.snapshots.encoding else {
+            return Duration::ZERO;
+        };
+        let elapsed = now.saturating_sub(began);
+        if elapsed < ESTIMATE_AFTER || bytes == 0 {
+            return Duration::ZERO;
+        }
+        // The data in memory can be much larger than its encoding, and so can an earlier snapshot.
+        let total = self.machine.used_bytes().min(self.status().snapshot_bytes());
+        elapsed.mul_f64(total.saturating_sub(bytes) as f64 / bytes as f64)
     }
 
     /// Records that the snapshot waited for a slow receiver. A client is dropped if it holds up
@@ -95,8 +80,8 @@ impl Replica {
         self.snapshots.copies.clear();
     }
 
-    /// Starts encoding the current state into `chunks`. Returns its index and RDB compatibility, or
-    /// `None` if the snapshot is skipped.
+    /// Starts encoding the current state into `chunks`, instead of any snapshot in progress. Returns
+    /// its index and RDB compatibility, or `None` if the snapshot is skipped.
     pub(crate) fn begin_snapshot(
         &mut self,
         front: &mut Frontend,
@@ -115,20 +100,31 @@ impl Replica {
             self.skip_snapshot(&chunks);
             return None;
         }
-        let started = front.env.now();
-        self.machine.limit_memory(front.env.config().apply_bytes_max());
-        let index = self.machine.begin_snapshot();
-        front.stats.record_snapshot_step(started, front.env.now());
+        front.stats.activity.saves.begin(front.env.now());
+        let (index, compatibility) = self.begin_encoding(front, Some(chunks));
         self.snapshots.replay_work.begin_snapshot(index, self.status().snapshot_index());
-        let compatibility = RdbCompatibility::of(&self.machine);
-        self.snapshots.copies.clear();
         self.record_snapshot_for_dumps(front, index, compatibility);
-        front.stats.activity.saves.begin(started);
         self.raft
             .send(DriverRequest::SnapshotStarted { index, state_bytes: self.machine.used_bytes() });
-        self.snapshots.output = Some(chunks);
-        self.snapshots.started_notify.notify_one();
         Some((index, compatibility))
+    }
+
+    /// Starts encoding the current state, and returns its index and RDB compatibility. Without
+    /// `log_output`, the snapshot continues only while the RDB file receives a copy.
+    pub(crate) fn begin_encoding(
+        &mut self,
+        front: &mut Frontend,
+        log_output: Option<mpsc::Sender<StateChunk>>,
+    ) -> (u64, RdbCompatibility) {
+        let began = front.env.now();
+        self.machine.limit_memory(front.env.config().apply_bytes_max());
+        let index = self.machine.begin_snapshot();
+        front.stats.record_snapshot_step(began, front.env.now());
+        front.stats.activity.saves.reset_frozen_bytes();
+        self.snapshots.copies.clear();
+        self.snapshots.encoding = Some(Encoding { log_output, began, bytes: 0 });
+        self.snapshots.started_notify.notify_one();
+        (index, RdbCompatibility::of(&self.machine))
     }
 
     /// Sends an empty snapshot so that the replication layer can compact its log. A node without
@@ -153,30 +149,21 @@ impl Replica {
         retained as f64 / plan.retained_bytes_max(self.machine.stored_bytes()).max(1) as f64
     }
 
-    /// Encodes about `bytes` of the snapshot into `chunks`. Returns the elapsed time, or `None` if
-    /// the snapshot has ended.
-    pub(crate) fn step_snapshot(
-        &mut self,
-        front: &mut Frontend,
-        chunks: &mpsc::Sender<StateChunk>,
-        permit: Option<mpsc::OwnedPermit<StateChunk>>,
-        bytes: usize,
-    ) -> Option<Duration> {
-        let current = self.snapshots.output.as_ref()?;
-        if !current.same_channel(chunks) {
-            return Some(Duration::ZERO); // another snapshot has started
-        }
-        let Some(send_permit) = permit else {
+    /// Encodes about `bytes` of the snapshot. All receivers must have room for a chunk. Returns the
+    /// elapsed time, or `None` if the snapshot has ended.
+    pub(crate) fn step_snapshot(&mut self, front: &mut Frontend, bytes: usize) -> Option<Duration> {
+        let log_output = self.snapshots.encoding.as_ref()?.log_output.clone();
+        if log_output.as_ref().map_or(!self.snapshots.copies.has_file(), mpsc::Sender::is_closed) {
             self.machine.abandon_snapshot();
-            self.snapshots.output = None;
+            self.snapshots.encoding = None;
             return None;
-        };
+        }
         let started = front.env.now();
         let Some(step) = self.machine.step_snapshot(bytes) else {
             tracing::info!(
                 "the snapshot in progress was abandoned because a request needed its memory; starting another"
             );
-            self.snapshots.output = None;
+            self.snapshots.encoding = None;
             self.snapshots.is_requested = true;
             self.raft.send(DriverRequest::Save);
             return None;
@@ -184,7 +171,7 @@ impl Replica {
         let (bytes, is_last) = match step {
             Ok(step) => step,
             Err(corruption) => {
-                self.snapshots.output = None;
+                self.snapshots.encoding = None;
                 self.stop(front, Err(corruption.into()));
                 return None;
             }
@@ -194,13 +181,15 @@ impl Replica {
             self.progress.record_progress(); // writes are waiting for this snapshot
         }
         front.stats.activity.saves.record_frozen_bytes(self.machine.frozen_bytes());
+        self.snapshots.encoding.as_mut()?.bytes += bytes.len() as u64;
         if !bytes.is_empty() || is_last {
             let bytes = Bytes::from(bytes);
             self.snapshots.copies.send(&bytes);
-            send_permit.send(StateChunk { bytes, is_last });
+            let sent = log_output.map(|log| log.try_send(StateChunk { bytes, is_last }));
+            assert!(!matches!(sent, Some(Err(TrySendError::Full(_)))), "no chunk is lost");
         }
         if is_last {
-            self.snapshots.output = None;
+            self.snapshots.encoding = None;
             return None;
         }
         Some(elapsed)
@@ -257,28 +246,5 @@ impl Replica {
         self.raft.send(DriverRequest::TransferLeadership { to: None });
         self.request_snapshot();
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn step_size_grows_with_write_load() {
-        let config = Config::default();
-        let kibibytes = |retained| {
-            let mut pace = SnapshotPacer::default();
-            pace.record_retained(&config, retained);
-            let mut steps = vec![pace.next_step(&config) >> 10];
-            while pace.pending_bytes > 0 {
-                steps.push(pace.next_step(&config) >> 10);
-            }
-            steps
-        };
-        assert_eq!(kibibytes(0), [64]);
-        assert_eq!(kibibytes(16 << 10), [64]);
-        assert_eq!(kibibytes(100 << 10), [256, 144]);
-        assert_eq!(kibibytes(u64::MAX), [256; CHUNKS_MAX]);
     }
 }
