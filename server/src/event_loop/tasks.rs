@@ -37,7 +37,7 @@ pub(crate) fn spawn(
     tasks.spawn_local(group_commit::flush(Rc::clone(event_loop)));
     tasks.spawn_local(timers::run(Rc::clone(event_loop)));
     tasks.spawn_local(save_snapshots(Rc::clone(event_loop), Rc::clone(&stepped)));
-    tasks.spawn_local(free_deleted(Rc::clone(event_loop), stepped));
+    tasks.spawn_local(free_and_defragment(Rc::clone(event_loop), stepped));
     tasks.spawn_local(continue_searches(Rc::clone(event_loop)));
 }
 
@@ -157,7 +157,7 @@ async fn wait_for_receivers(event_loop: &SharedEventLoop) {
 
 /// Frees the deleted values that an iteration left in the free queue, and continues its
 /// defragmentation.
-async fn free_deleted(event_loop: SharedEventLoop, stepped: Rc<Notify>) {
+async fn free_and_defragment(event_loop: SharedEventLoop, stepped: Rc<Notify>) {
     let has_garbage = event_loop.borrow().replica.garbage_notify();
     loop {
         has_garbage.notified().await;

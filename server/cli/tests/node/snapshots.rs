@@ -5,7 +5,8 @@ use std::fs;
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, query, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, query, wait_for};
+use crate::metrics::{status_and_body, value};
 use crate::rdb_saves::{assert_replies, contains};
 
 /// Writes the value to 5000 keys.
@@ -99,6 +100,24 @@ fn save_stores_a_snapshot_only_after_a_long_log() {
     node.kill();
     node.restart();
     assert_replies(&mut node.client(), &[("GET marker", "unsaved"), ("DBSIZE", "5001")]);
+}
+
+/// The next start loads the log, not `dump.rdb`.
+#[test]
+fn save_without_a_snapshot_syncs_the_log() {
+    let (dir, port) = (TempDir::new(), free_port());
+    let node =
+        Node::start(dir.path(), &["--appendfsync", "no", "--metrics-port", &port.to_string()]);
+    let mut client = node.client();
+    let syncs = || {
+        let metrics = status_and_body(port, "/metrics").1;
+        value(&metrics, "steadfast_fsync_duration_seconds_count").expect("the series exists")
+    };
+    fill(&mut client, &"v".repeat(1000));
+    assert_replies(&mut client, &[("SAVE", "OK"), ("SET marker 1", "OK")]);
+    let (snapshot_index, syncs_before) = (index(&node, "snapshot_index"), syncs());
+    assert_replies(&mut client, &[("SAVE", "OK")]);
+    assert!(index(&node, "snapshot_index") == snapshot_index && syncs() > syncs_before);
 }
 
 /// The state machine encodes one snapshot at a time.

@@ -114,8 +114,9 @@ enum SaveStage {
     CatchingUp { target: SaveTarget, deadline: Duration },
     /// Waiting for the next snapshot to begin.
     AwaitingSnapshot { deadline: Duration },
-    /// The thread is writing the state at `index`, whose change counter is `changes`.
-    Writing { index: u64, changes: u64, result: Receiver<Result<(), SaveError>> },
+    /// The thread is writing the state at `index`, whose change counter is `changes`. `is_stored`
+    /// tells whether the log writer stores the same snapshot.
+    Writing { index: u64, changes: u64, is_stored: bool, result: Receiver<Result<(), SaveError>> },
 }
 
 /// The log index that a save must include.
@@ -321,7 +322,7 @@ impl RdbSaves {
             }
             SaveStage::AwaitingSnapshot { .. }
                 if replica.is_saving() || !Self::can_save(replica, front) => {}
-            // Nothing replaces a snapshot for the log, so a second attempt uses one.
+            // No other snapshot replaces one for the log, so a second attempt uses one.
             SaveStage::AwaitingSnapshot { .. }
                 if save.attempts > 0 || replica.is_snapshot_due_with_save() =>
             {
@@ -330,10 +331,13 @@ impl RdbSaves {
             SaveStage::AwaitingSnapshot { .. } => {
                 let (index, compatibility) = replica.begin_encoding(front, None);
                 self.copy_snapshot_to_file(replica, front, index, compatibility);
+                replica.raft.request_sync(index);
             }
-            // A save that stores its snapshot ends only once both files are complete.
-            SaveStage::Writing { index, .. }
+            // The next start does not load the file, so its state must also be durable in the log.
+            SaveStage::Writing { index, is_stored: true, .. }
                 if replica.status().snapshot_index() < index && replica.is_saving() => {}
+            SaveStage::Writing { index, is_stored: false, .. }
+                if replica.status().synced_index() < index => {}
             SaveStage::Writing { .. } => self.take_save_result(replica, front),
         }
     }
@@ -416,8 +420,9 @@ impl RdbSaves {
         };
         let (sender, result) = channel();
         save.attempts += 1;
-        save.stage =
-            SaveStage::Writing { index, changes: replica.machine.stats().changes(), result };
+        let (changes, is_stored) =
+            (replica.machine.stats().changes(), replica.snapshots.log_output().is_some());
+        save.stage = SaveStage::Writing { index, changes, is_stored, result };
         self.handled_flushes = replica.machine.stats().flushes();
         // If there is no directory, or the thread cannot start, the sender is dropped and the save
         // fails.
@@ -487,7 +492,7 @@ impl RdbSaves {
     pub(crate) fn delays_shutdown(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
         // The estimate is rough, so a save that is only slightly behind gets its time.
         let now = front.env.now();
-        let ends_at = now + replica.remaining_snapshot_time(now) * 2 / 3;
+        let ends_at = now + replica.remaining_snapshot_time(front) * 2 / 3;
         let is_overdue = self.final_save_deadline.is_some_and(|at| ends_at >= at);
         if is_overdue {
             self.final_save_deadline = Some(now); // a cancelled save has no estimate

@@ -49,17 +49,17 @@ impl Replica {
         is_due_with_save(work, self.machine.used_bytes())
     }
 
-    /// Estimates the time until the snapshot in progress is encoded. Returns zero if there is none,
-    /// or if it has only just begun.
-    pub(crate) fn remaining_snapshot_time(&self, now: Duration) -> Duration {
+    /// Estimates the time until the snapshot in progress is encoded, during a shutdown. Returns zero
+    /// if there is none, if it has only just begun, or if it has paused for clients before.
+    pub(crate) fn remaining_snapshot_time(&self, front: &Frontend) -> Duration {
         let Some(Encoding { began, bytes, .. }) = self.snapshots.encoding else {
             return Duration::ZERO;
         };
-        let elapsed = now.saturating_sub(began);
-        if elapsed < ESTIMATE_AFTER || bytes == 0 {
+        let elapsed = front.env.now().saturating_sub(began);
+        if began < front.lifecycle.closing_since() || elapsed < ESTIMATE_AFTER || bytes == 0 {
             return Duration::ZERO;
         }
-        // The data in memory can be much larger than its encoding, and so can an earlier snapshot.
+        // Each of these can be much larger than the encoding. A low estimate only costs time.
         let total = self.machine.used_bytes().min(self.status().snapshot_bytes());
         elapsed.mul_f64(total.saturating_sub(bytes) as f64 / bytes as f64)
     }
@@ -164,8 +164,11 @@ impl Replica {
                 "the snapshot in progress was abandoned because a request needed its memory; starting another"
             );
             self.snapshots.encoding = None;
-            self.snapshots.is_requested = true;
-            self.raft.send(DriverRequest::Save);
+            // A save begins its next attempt by itself.
+            if log_output.is_some() {
+                self.snapshots.is_requested = true;
+                self.raft.send(DriverRequest::Save);
+            }
             return None;
         };
         let (bytes, is_last) = match step {
