@@ -62,10 +62,12 @@ fn save_then_copy_is_a_backup() {
     );
     assert_eq!(query(&mut client, "CONFIG GET dir"), format!("[dir {}]", dir.path().display()));
     assert_eq!(query(&mut client, "CONFIG GET dbfilename"), "[dbfilename dump.rdb]");
-    assert_eq!(
-        fs::read(dir.path().join("dump.rdb.replaced")).expect("Redis's file was kept"),
-        redis_dump
-    );
+    let other_dump = rdb(&[], &[("balance", "elsewhere")]);
+    fs::write(&dump, &other_dump).expect("the directory is writable");
+    assert_replies(&mut client, &[("SAVE", "OK")]);
+    let kept = ["dump.rdb.replaced", "dump.rdb.last.replaced"]
+        .map(|name| fs::read(dir.path().join(name)).expect("the file was kept"));
+    assert_eq!(kept, [redis_dump, other_dump]);
 
     let copy = directory_with(&dump);
     let restored = Node::start(copy.path(), &[]);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::config::input_files::FileVersion;
-use crate::private_files::{create_private_directory, preserve_file, private_file};
+use crate::private_files::{create_private_directory, preserve_file, private_file, with_suffix};
 use crate::redis_format::{
     FileStatus, Fingerprint, KnownFiles, REPLACED_SUFFIX, RdbCompatibility, RdbFileKind,
     SnapshotConverter,
@@ -186,6 +186,8 @@ impl DirectoryState {
             Some(status) if status != FileStatus::Replaced && !self.known.is_writable() => {
                 Ok(Some(".durable"))
             }
+            // The first preserved file may be the only way back to Redis.
+            _ if fs::exists(with_suffix(&path, REPLACED_SUFFIX))? => Ok(Some(".last.replaced")),
             _ => Ok(Some(REPLACED_SUFFIX)),
         }
     }
