@@ -140,7 +140,7 @@ fn encode_entries(times: usize, value: &str) {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    ALLOCATOR.set_limit(2 << 30, &std::env::temp_dir())?;
+    ALLOCATOR.set_limit(2 << 30, Some(&std::env::temp_dir()))?;
     let mut arguments = std::env::args().skip(1);
     let name = arguments.next().ok_or("usage: hot_paths NAME TIMES")?;
     let times: usize = arguments.next().ok_or("missing argument TIMES")?.parse()?;

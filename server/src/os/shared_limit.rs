@@ -26,7 +26,7 @@ pub fn limit_tool_memory(allocator: &SpillingAllocator, dir: &Path) -> io::Resul
     let Some(plan) = config.memory_plan() else { return Ok(()) };
     if config.memory_limit == 0 || !has_node_in_cgroup() {
         // Without the file, a state that a node of this size has held still fits.
-        let _ = allocator.set_limit(plan.spill_threshold(), dir);
+        let _ = allocator.set_limit(plan.spill_threshold(), Some(dir));
         return Ok(());
     }
     // If memory runs out anyway, the kernel must kill this process, not the node.
@@ -34,7 +34,7 @@ pub fn limit_tool_memory(allocator: &SpillingAllocator, dir: &Path) -> io::Resul
     if is_in_memory(dir) {
         return Err(io::Error::other("that directory is not on a disk"));
     }
-    allocator.set_limit(plan.spill_threshold(), dir)?;
+    allocator.set_limit(plan.spill_threshold(), Some(dir))?;
     allocator.lower_limit(config.memory_limit / SHARED_DIVISOR);
     Ok(())
 }

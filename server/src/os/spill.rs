@@ -83,7 +83,8 @@ pub struct SpillingAllocator {
 /// The file-backed heap and the state that decides when to use it. It runs inside the allocator, so
 /// it must never allocate.
 struct SpillHeap {
-    heap: Mutex<Dlmalloc<MappedFile>>,
+    /// `None` if the process may not create a file.
+    heap: Option<Mutex<Dlmalloc<MappedFile>>>,
     /// The target upper bound on the process's resident anonymous memory, in bytes.
     resident_max: AtomicUsize,
     statm: File,
@@ -97,14 +98,15 @@ impl SpillingAllocator {
         Self { spill: OnceLock::new(), start: AtomicUsize::new(0), length: AtomicUsize::new(0) }
     }
 
-    /// Sets the limit on resident anonymous memory in bytes, and creates the file in `dir`. Call
-    /// this before other threads start. Does nothing if `bytes` is 0 or a limit is already set.
-    /// Also does nothing on macOS, which has no cgroups and swaps instead of killing the process.
+    /// Sets the limit on resident anonymous memory in bytes, and creates the file in `dir`. Without
+    /// a directory, the allocator only returns free pages to the OS at the limit. Call this before
+    /// other threads start. Does nothing if `bytes` is 0 or a limit is already set. Also does nothing
+    /// on macOS, which has no cgroups and swaps instead of killing the process.
     ///
     /// # Errors
     /// The file cannot be created or mapped, or the system has no `/proc`. The allocator then has
     /// no limit.
-    pub fn set_limit(&self, bytes: u64, dir: &Path) -> io::Result<()> {
+    pub fn set_limit(&self, bytes: u64, dir: Option<&Path>) -> io::Result<()> {
         let bytes = usize::try_from(bytes).map_err(io::Error::other)?;
         if !cfg!(target_os = "linux") || bytes == 0 || self.spill.get().is_some() {
             return Ok(());
@@ -112,19 +114,17 @@ impl SpillingAllocator {
         let statm = File::open("/proc/self/statm")?;
         let capacity =
             bytes.saturating_mul(FILE_SIZE_FACTOR).clamp(64 * FILE_STEP_BYTES, FILE_BYTES_MAX);
-        let file = MappedFile::create(dir, capacity.max(bytes.saturating_mul(2)))?;
-        self.start.store(file.start, Relaxed);
-        self.length.store(file.capacity, Relaxed);
-        let mut heap = Dlmalloc::new_with_allocator(file);
-        heap.set_granularity(FILE_STEP_BYTES);
-        let until_release = AtomicUsize::new(0);
-        self.spill.get_or_init(|| SpillHeap {
-            heap: Mutex::new(heap),
-            resident_max: AtomicUsize::new(bytes),
-            statm,
-            until_release,
+        let create = |dir| MappedFile::create(dir, capacity.max(bytes.saturating_mul(2)));
+        let heap = dir.map(create).transpose()?.map(|file| {
+            self.start.store(file.start, Relaxed);
+            self.length.store(file.capacity, Relaxed);
+            let mut heap = Dlmalloc::new_with_allocator(file);
+            heap.set_granularity(FILE_STEP_BYTES);
+            Mutex::new(heap)
         });
-        HAS_FILE.store(true, Relaxed);
+        HAS_FILE.store(heap.is_some(), Relaxed);
+        let (resident_max, until_release) = (AtomicUsize::new(bytes), AtomicUsize::new(0));
+        self.spill.get_or_init(|| SpillHeap { heap, resident_max, statm, until_release });
         MEMORY_CREDIT.set(0);
         Ok(())
     }
@@ -230,11 +230,13 @@ impl SpillHeap {
     }
 
     fn heap(&self) -> MutexGuard<'_, Dlmalloc<MappedFile>> {
-        self.heap.lock().unwrap_or_else(PoisonError::into_inner)
+        let heap = self.heap.as_ref().expect("only a process with a file has blocks in it");
+        heap.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[cold]
     fn alloc(&self, layout: Layout) -> Option<*mut u8> {
+        self.heap.as_ref()?;
         // SAFETY: size and alignment come from a layout.
         let block = unsafe { self.heap().malloc(layout.size(), layout.align()) };
         Some(block).filter(|block| !block.is_null()).inspect(|_| count_spilled(0, layout.size()))
@@ -401,7 +403,7 @@ mod tests {
         unsafe {
             let (mut block, mut size) = (allocator.alloc(layout(1000)), 1000);
             block.write_bytes(7, size);
-            allocator.set_limit(1, dir.path()).unwrap();
+            allocator.set_limit(1, Some(dir.path())).unwrap();
             assert_eq!(dir.path().read_dir().unwrap().count(), 0, "the file has no name");
             for (next, is_in_file) in [(2000, true), (8 << 20, true), (100 << 20, false)] {
                 (block, size) = (allocator.realloc(block, layout(size), next), next);
@@ -423,8 +425,8 @@ mod tests {
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
     fn blocks_stay_in_memory_if_they_fit() {
         let (allocator, dir) = (SpillingAllocator::new(), tempfile::tempdir().unwrap());
-        assert!(allocator.set_limit(1, &dir.path().join("missing")).is_err());
-        allocator.set_limit(1 << 40, dir.path()).unwrap();
+        assert!(allocator.set_limit(1, Some(&dir.path().join("missing"))).is_err());
+        allocator.set_limit(1 << 40, Some(dir.path())).unwrap();
         // SAFETY: the block is freed once.
         unsafe {
             let block = allocator.alloc(layout(4 << 20));

@@ -74,14 +74,16 @@ fn hide_arguments(config: &Config) {
     }
 }
 
-/// Makes `allocator` spill to a file in `dir` near the memory limit. Logs a warning if it cannot.
-fn limit_allocator(allocator: &SpillingAllocator, config: &Config, dir: &Path) {
+/// Makes `allocator` release free pages near the memory limit, and then spill to a file in the data
+/// directory if persistence is on. Logs a warning if it cannot.
+fn limit_allocator(allocator: &SpillingAllocator, config: &Config) {
+    let dir = (!config.persistence.is_off()).then(|| Path::new(&config.dir));
     let threshold = config.memory_plan().map_or(0, MemoryPlan::spill_threshold);
     if let Err(error) = allocator.set_limit(threshold, dir) {
         tracing::warn!(
             "cannot set up a temporary file in {} for spilling excess memory: {error}. The node \
              runs without it, and may exceed its memory limit when its heap is fragmented",
-            dir.display()
+            config.dir
         );
     }
 }
@@ -166,6 +168,7 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
     conflict::warn_about_dump_in_working_directory(&config);
     if config.persistence.is_off() {
         config.scrub_pause = NEVER; // no files to scrub
+        limit_allocator(allocator, &config);
         let rdb_directory = RdbDirectory::new(&config.dir, None);
         let initial_import = first_start::start_in_memory_import(&config, &rdb_directory)?;
         return run_on(None, config, credentials, rdb_directory, initial_import);
@@ -173,7 +176,7 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
     let disk = FileDisk::open(&config.dir)?;
     check_directory_format(&disk)?; // the next steps change the directory
     make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
-    limit_allocator(allocator, &config, config.dir.as_ref());
+    limit_allocator(allocator, &config);
     let handle = disk.handle().map_err(StartError::System)?;
     let rdb_directory = RdbDirectory::new(&config.dir, Some(handle));
     let initial_import = first_start::start_initial_import(&config, &disk, &rdb_directory)?;

@@ -156,9 +156,9 @@ def test_full_nodes_stay_within_the_limit_during_writes_snapshots_and_restarts(s
 
 
 @pytest.fixture
-def full_node(start_limited_nodes):
-    """A single node that holds as many values of 1000 bytes as fit. The test fails if the kernel kills it."""
-    [node] = start_limited_nodes(1)
+def full_node(start_limited_nodes, request):
+    """A single node that holds as many values of 1000 bytes as fit. A parameter has more flags. The test fails if the kernel kills it."""
+    [node] = start_limited_nodes(1, *getattr(request, "param", []))
     client = connect(node)
     for first in range(0, 170_000, 500):
         pipeline = client.pipeline(transaction=False)
@@ -211,6 +211,13 @@ def test_full_node_survives_a_shift_to_larger_values(full_node, size):
     for first in range(0, 200_000_000 // size, 20):
         client.mset({f"page:{number}": b"p" * size for number in range(first, first + 20)})
         client.mget(f"cache:{number % 170_000}" for number in range(8 * first, 8 * first + 160, 8))  # keeps some old values
+
+
+@pytest.mark.parametrize("full_node", [["--save", "", "--appendonly", "no"]], indirect=True)
+def test_node_without_persistence_survives_a_shift_to_large_values(full_node):
+    client = connect(full_node)
+    for number in range(300):
+        client.set(f"page:{number}", b"p" * (1 << 20))
 
 
 def test_full_node_survives_a_script_that_deletes_by_pattern(full_node):
