@@ -490,9 +490,8 @@ impl RdbSaves {
     /// Returns true if shutdown must keep the log open for a save. Cancels the save in progress,
     /// and starts the final save if one is required.
     pub(crate) fn delays_shutdown(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
-        // The estimate is rough, so a save that is only slightly behind gets its time.
         let now = front.env.now();
-        let ends_at = now + replica.remaining_snapshot_time(front) * 2 / 3;
+        let ends_at = now + replica.remaining_snapshot_time(front);
         let is_overdue = self.final_save_deadline.is_some_and(|at| ends_at >= at);
         if is_overdue {
             self.final_save_deadline = Some(now); // a cancelled save has no estimate

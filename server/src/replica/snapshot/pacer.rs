@@ -13,9 +13,10 @@ use crate::frontend::Frontend;
 use crate::replica::Replica;
 use crate::stats::Counter;
 
-/// The pause for clients, as a multiple of the step's duration. A busy event loop thus spends at most
-/// a quarter of its time on a snapshot, unless writes force it to catch up.
+/// The pause for a step that may have delayed a command, as a multiple of its duration. A busy event
+/// loop thus spends at most a quarter of its time on a snapshot, unless writes force it to catch up.
 const PAUSE_FACTOR: u32 = 3;
+/// Shorter pauses are added up, because a timer takes at least this long.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// The maximum step size while catching up, as a multiple of the normal size.
 const STEP_FACTOR_MAX: usize = 4;
@@ -25,6 +26,8 @@ const STEP_FACTOR_MAX: usize = 4;
 pub(crate) struct SnapshotPacer {
     /// The bytes to write before the next pause.
     pending_bytes: usize,
+    /// The pause for clients that has not been taken yet.
+    pending_pause: Duration,
     /// The totals when the last pause began.
     commands: u64,
     frozen_bytes: u64,
@@ -61,7 +64,10 @@ impl SnapshotPacer {
         let commands = front.stats.counters.get(Counter::CommandsReceived);
         let mut pause = front.env.process().pause_for_cpu_quota();
         if std::mem::replace(&mut self.commands, commands) != commands {
-            pause = pause.max(step * PAUSE_FACTOR).max(PAUSE_MIN);
+            self.pending_pause += step * PAUSE_FACTOR;
+        }
+        if pause.max(self.pending_pause) >= PAUSE_MIN {
+            pause = pause.max(std::mem::take(&mut self.pending_pause));
         }
         Some(pause.mul_f64(1.0 - replica.snapshot_pressure(front.env.config()).min(1.0)))
     }
