@@ -491,7 +491,7 @@ impl RdbSaves {
     /// and starts the final save if one is required.
     pub(crate) fn delays_shutdown(&mut self, replica: &mut Replica, front: &Frontend) -> bool {
         let now = front.env.now();
-        let ends_at = now + replica.remaining_snapshot_time(front);
+        let ends_at = now + replica.remaining_snapshot_time(now);
         let is_overdue = self.final_save_deadline.is_some_and(|at| ends_at >= at);
         if is_overdue {
             self.final_save_deadline = Some(now); // a cancelled save has no estimate

@@ -48,10 +48,10 @@ pub(crate) struct Snapshots {
 struct Encoding {
     /// The channel to the log writer, or `None` if the snapshot is only for the RDB file.
     log_output: Option<mpsc::Sender<StateChunk>>,
-    /// When it began, on the monotonic clock.
-    began: Duration,
     /// The bytes that are encoded so far.
     bytes: u64,
+    /// When a shutdown began to measure its speed, on the monotonic clock, and `bytes` at that time.
+    measured_from: Option<(Duration, u64)>,
 }
 
 impl Snapshots {

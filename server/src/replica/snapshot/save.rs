@@ -49,19 +49,20 @@ impl Replica {
         is_due_with_save(work, self.machine.used_bytes())
     }
 
-    /// Estimates the time until the snapshot in progress is encoded, during a shutdown. Returns zero
-    /// if there is none, if it has only just begun, or if it has paused for clients before.
-    pub(crate) fn remaining_snapshot_time(&self, front: &Frontend) -> Duration {
-        let Some(Encoding { began, bytes, .. }) = self.snapshots.encoding else {
-            return Duration::ZERO;
-        };
-        let elapsed = front.env.now().saturating_sub(began);
-        if began < front.lifecycle.closing_since() || elapsed < ESTIMATE_AFTER || bytes == 0 {
-            return Duration::ZERO;
-        }
+    /// Estimates the time until the snapshot in progress is encoded, from its speed since the first
+    /// call. Returns zero if there is none, or if that call was too recent.
+    pub(crate) fn remaining_snapshot_time(&mut self, now: Duration) -> Duration {
         // Each of these can be much larger than the encoding. A low estimate only costs time.
         let total = self.machine.used_bytes().min(self.status().snapshot_bytes());
-        elapsed.mul_f64(total.saturating_sub(bytes) as f64 / bytes as f64)
+        let Some(Encoding { bytes, measured_from, .. }) = &mut self.snapshots.encoding else {
+            return Duration::ZERO;
+        };
+        let (since, bytes_then) = *measured_from.get_or_insert((now, *bytes));
+        let (elapsed, encoded) = (now.saturating_sub(since), *bytes - bytes_then);
+        if elapsed < ESTIMATE_AFTER || encoded == 0 {
+            return Duration::ZERO;
+        }
+        elapsed.mul_f64(total.saturating_sub(*bytes) as f64 / encoded as f64)
     }
 
     /// Records that the snapshot waited for a slow receiver. A client is dropped if it holds up
@@ -122,7 +123,7 @@ impl Replica {
         front.stats.record_snapshot_step(began, front.env.now());
         front.stats.activity.saves.reset_frozen_bytes();
         self.snapshots.copies.clear();
-        self.snapshots.encoding = Some(Encoding { log_output, began, bytes: 0 });
+        self.snapshots.encoding = Some(Encoding { log_output, bytes: 0, measured_from: None });
         self.snapshots.started_notify.notify_one();
         (index, RdbCompatibility::of(&self.machine))
     }
