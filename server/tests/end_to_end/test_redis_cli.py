@@ -411,7 +411,8 @@ class TestPasswordFromEnvironment:
         def cli(line, **variables):
             return run([*steadfast_cli, "-p", node.port, *line.split()], home, **variables)
 
-        wait_until("the node accepts connections", lambda: cli("ping").status == 0)
+        # redis-cli also exits with 0 if the reply is LOADING.
+        wait_until("the node serves", lambda: cli(f"-a {PASSWORD} ping" if needs_password else "ping").stdout == b"PONG\n")
         return cli
 
     @pytest.mark.parametrize("variable", ["REDIS_PASSWORD", "REDISCLI_AUTH"])
