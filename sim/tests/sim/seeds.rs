@@ -116,7 +116,7 @@ fn write_on_a_single_node_waits_for_at_most_two_syncs() {
         let Some(returned) = operation.returned else { continue };
         let is_alone = idle_since.insert(&operation.client, returned) <= Some(operation.invoked);
         if is_alone && operation.request.name() == b"SET" {
-            waits_ms.push((returned - operation.invoked).as_millis() as u64);
+            waits_ms.push(returned.saturating_sub(operation.invoked).as_millis() as u64);
         }
     }
     waits_ms.retain(|ms| *ms >= SYNC_MS);

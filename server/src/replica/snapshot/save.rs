@@ -154,7 +154,8 @@ impl Replica {
     /// elapsed time, or `None` if the snapshot has ended.
     pub(crate) fn step_snapshot(&mut self, front: &mut Frontend, bytes: usize) -> Option<Duration> {
         let log_output = self.snapshots.encoding.as_ref()?.log_output.clone();
-        if log_output.as_ref().map_or(!self.snapshots.copies.has_file(), mpsc::Sender::is_closed) {
+        let has_file = self.snapshots.copies.has_file();
+        if log_output.as_ref().map_or(!has_file, mpsc::Sender::is_closed) {
             self.machine.abandon_snapshot();
             self.snapshots.encoding = None;
             return None;
