@@ -166,9 +166,12 @@ fn memory_retained_by_snapshot_is_freed() {
         assert_eq!(client.call(&args).expect("the node is serving"), Reply::Int(100));
     }
     wait_for("a snapshot has retained memory", || {
-        client.call(&["BGSAVE"]).expect("the node is serving");
+        // The snapshot of a BGSAVE would begin at the next timer tick, usually after the write.
+        client.call(&["BGREWRITEAOF"]).expect("the node is serving");
         client.call(&["HSET", "hash", "0", "new"]).expect("the node is serving");
-        wait_until_saved(&node);
+        wait_for("the snapshot ends", || {
+            (index(&node, "aof_rewrite_in_progress") == 0).then_some(())
+        });
         (node.info("rdb_last_cow_size").as_deref() != Some("0")).then_some(())
     });
     wait_for("the retained memory is freed", || {
