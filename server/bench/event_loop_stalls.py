@@ -3,9 +3,11 @@
 large value makes a full cache defragment.
 
 A second connection sends PING continuously. The CPU time of the event loop thread across two PINGs is an upper bound for the longest
-iteration, even on a busy machine. Prints the maximum of each round in milliseconds, starting with an idle node. With --gate, fails
-if the median of a row exceeds its limit."""
+iteration, even on a busy machine. Prints the maximum of each round in milliseconds, starting with an idle node, and the median
+step of a defragmentation. With --gate, fails if the median of a row exceeds its limit."""
 
+import functools
+import itertools
 import random
 import statistics
 import sys
@@ -16,7 +18,9 @@ from common import Client, Node, Processes, wait_until
 
 BATCH = 1000
 PASSAGES, PASSAGE_WORDS = 5000, 100
+DELAYED_PING_MS = 0.2
 STALL_MS_MAX = 20
+EVICTION_STALL_MS_MAX = 50  # known problem `large-request-pause`
 INDEXED_STALL_MS_MAX = 2000  # known problem `slow-index`
 # The command that adds elements to each type, and the arguments for one element.
 COLLECTIONS = {
@@ -57,6 +61,18 @@ def longest_iteration_ms(node, client, *command):
         time.sleep(1)  # incremental work continues after the reply
     # The kernel updates the CPU time when the thread sleeps, so a reading can lag by one PING. Compare readings that are two apart.
     return max(later - earlier for earlier, later in zip(prober.nanoseconds, prober.nanoseconds[2:])) / 1e6
+
+
+def median_step_ms(client, *command):
+    """Runs the command, and returns the median of the delayed PINGs in the next second. Each has waited for one step of the work that
+    follows the command. This is elapsed time, because the kernel does not update the CPU time of a thread that never sleeps."""
+    assert not client.call(*command).startswith("-")
+    times = [time.perf_counter()]
+    while times[-1] < times[0] + 1:
+        client.call("PING")
+        times.append(time.perf_counter())
+    milliseconds = ((later - earlier) * 1e3 for earlier, later in zip(times, times[1:]))
+    return statistics.median(value for value in milliseconds if value > DELAYED_PING_MS)
 
 
 def write_passages(client):
@@ -103,12 +119,15 @@ def main():
         assert client.call("FT.CREATE", "passages", "SCHEMA", "text", "TEXT") == "+OK"
         results = [longest_iteration_ms(node, client, "UNLINK", *write_passages(client)) for _ in range(options.rounds)]
         report(f"UNLINK of {PASSAGES} indexed texts", results, INDEXED_STALL_MS_MAX)
-        node = Node(processes, options.steadfast, ["--appendfsync", "no", "--maxmemory", "160mb", "--maxmemory-policy", "allkeys-lru"])
-        client = Client(node.start().wait().port)
-        fill(client, 50_000, "MSET", "key:{0} " + "v" * 3500)
-        wait_until("the snapshot is complete", lambda: client.info("aof_rewrite_in_progress") == "0")
-        results = [longest_iteration_ms(node, client, "SET", f"large:{number}", "v" * (2 << 20)) for number in range(options.rounds)]
-        report("SET of 2 MB into a full cache", results)
+        for value_bytes, count, limit in ((3500, 50_000, STALL_MS_MAX), (100, 1_500_000, EVICTION_STALL_MS_MAX)):
+            node = Node(processes, options.steadfast, ["--appendfsync", "no", "--maxmemory", "160mb", "--maxmemory-policy", "allkeys-lru"])
+            client = Client(node.start().wait().port)
+            fill(client, count, "MSET", "key:{0} " + "v" * value_bytes)
+            wait_until("the snapshot is complete", lambda: client.info("aof_rewrite_in_progress") == "0")
+            writes = (("SET", f"large:{number}", "v" * (2 << 20)) for number in itertools.count())
+            results = [longest_iteration_ms(node, client, *next(writes)) for _ in range(options.rounds)]
+            report(f"SET of 2 MB among values of {value_bytes} B", results, limit)
+            report("  a step of its defragmentation", [median_step_ms(client, *next(writes)) for _ in range(options.rounds)])
     if options.gate and too_long:
         sys.exit("\n".join(too_long))
 
