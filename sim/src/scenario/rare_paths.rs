@@ -43,14 +43,15 @@ pub(super) fn replaced_before_sync(seed: u64) -> Plan {
 }
 
 /// A node restarts while its messages to one peer are delayed. The peer learns of the restart from the
-/// log, and then receives the messages of the old process.
+/// log, and then receives the messages of the old process. The delay is shorter than the idle timeout
+/// of a link, which would close the old stream first.
 pub(super) fn messages_after_restart(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, "messages-after-restart", 3);
     for id in 1..=3 {
         let (node, from) = (Target::Node(id), CutFrom::Node(id % 3 + 1));
         let delay = Fault::Cut { node, direction: CutDirection::Both, from, held: true };
-        let delay = builder.add(Trigger::At(FORMED_MS + (id - 1) * 2000), 1500, delay);
-        builder.add_after(delay, 600, 20, Fault::Kill { node });
+        let delay = builder.add(Trigger::At(FORMED_MS + (id - 1) * 2000), 1200, delay);
+        builder.add_after(delay, 150, 20, Fault::Kill { node });
     }
     builder.build()
 }
