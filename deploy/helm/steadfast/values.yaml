@@ -80,7 +80,7 @@ resources:
 backup:
   # s3://BUCKET/PATH, with a path that no other release uses. If it is empty, there is no archiver. Each shard appends /NAME.
   url: ""
-  # The Secret whose keys are the variables of docs/buckets.md, such as AWS_ACCESS_KEY_ID.
+  # The Secret whose keys are the variables of docs/backup.md, such as AWS_ACCESS_KEY_ID.
   existingSecret: ""
   # How far back the archive reaches. If it is empty, nothing is deleted.
   keep: 7d

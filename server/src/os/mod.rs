@@ -6,7 +6,7 @@
 //! manages the certificates. `apply_record` stores which request is being applied. `watchdog`
 //! logs slow entries and lets SIGTERM terminate a stuck process.
 //!
-//! Code that depends on the operating system belongs in this module. docs/platforms.md lists the
+//! Code that depends on the operating system belongs in this module. docs/installation.md lists the
 //! features that exist only on Linux.
 
 mod allocator;

@@ -1,4 +1,4 @@
-"""Backups and archives in S3-compatible storage, with the commands of docs/buckets.md."""
+"""Backups and archives in S3-compatible storage, with the commands of docs/backup.md."""
 
 import contextlib
 import itertools
@@ -51,7 +51,7 @@ def tool(binary, bucket, tmp_path):
 
 def documented(heading, node):
     """Returns the arguments of each command in the first code block of a section, adapted to a node."""
-    code = commands("buckets.md", heading)[0].replace("/data", str(node.directory)).replace("-h redis", f"-p {node.port}")
+    code = commands("backup.md", heading)[0].replace("/data", str(node.directory)).replace("-h redis", f"-p {node.port}")
     return [shlex.split(line)[1:] for line in code.splitlines()]
 
 

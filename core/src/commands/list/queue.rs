@@ -1,5 +1,5 @@
 //! The QUEUE commands, which make `BLPOP` and `BRPOP` deliver the elements of chosen lists at least
-//! once. See docs/guides/reliable-queues.md. Tests: tests/scripts/list/queue.golden.
+//! once. See docs/guides/queues.md. Tests: tests/scripts/list/queue.golden.
 
 use alloc::format;
 use alloc::vec;

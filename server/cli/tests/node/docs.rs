@@ -34,7 +34,7 @@ nodes; see [Consistency](consistency.md).
 
 /// Notes on commands and options that are not from Redis 7.4.
 const NOTES: &[(&str, &str)] = &[
-    ("BSETNX", "Steadfast extension; see [Fair locks](guides/fair-locks.md)."),
+    ("BSETNX", "Steadfast extension; see [Fair locks](guides/locks.md#fair-locks)."),
     ("CL.THROTTLE", "From the redis-cell module."),
     (
         "CLIENT|CONSISTENCY",
@@ -53,7 +53,7 @@ const NOTES: &[(&str, &str)] = &[
     ),
     ("LOAD|BEGIN", "Steadfast extension, for `steadfast restore` and `steadfast import`."),
     ("ONCE", "Steadfast extension; see [Safe retries](guides/retries.md)."),
-    ("QUEUE|SET", "Steadfast extension; see [Reliable queues](guides/reliable-queues.md)."),
+    ("QUEUE|SET", "Steadfast extension; see [Reliable queues](guides/queues.md#reliable-queues)."),
     ("RAFT|ADD", MEMBERSHIP_NOTE),
     ("RAFT|PROMOTE", MEMBERSHIP_NOTE),
     (
