@@ -76,7 +76,8 @@ pub(super) enum DefaultDefinition {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StartRecord {
     hashes: BTreeMap<String, String>,
-    /// The name and the hash of each value that those have overridden, such as a line of the config file.
+    /// The name and the hash of each value that those have overridden, such as a line of the config
+    /// file, or its password before CONFIG REWRITE.
     overridden: BTreeSet<(String, String)>,
     /// Whether the node had `--cluster`.
     is_member: bool,
@@ -211,12 +212,15 @@ impl ConfiguredValues {
         let mut record = self.given.clone();
         if matches!(kind, StartKind::Restart) && !is_injected(Canary::MissingFlagForgotten) {
             let is_missing = |name: &str| !self.is_ordered(name, previous);
+            let is_kept = |name: &str| {
+                is_missing(name) || self.given.hashes.get(name) == previous.hashes.get(name)
+            };
             record
                 .hashes
                 .extend(previous.hashes.clone().into_iter().filter(|(name, _)| is_missing(name)));
             record
                 .overridden
-                .extend(previous.overridden.iter().filter(|(name, _)| is_missing(name)).cloned());
+                .extend(previous.overridden.iter().filter(|(name, _)| is_kept(name)).cloned());
         }
         record
     }
@@ -228,7 +232,8 @@ impl ConfiguredValues {
 
     /// Updates a node's record after a command has saved or loaded a file. Only values that match
     /// the cluster's current values are recorded, so any other change to the file is still applied
-    /// at the next startup.
+    /// at the next startup. A replaced password counts as overridden, so that a reset of the file does
+    /// not bring it back. Other users do not, because removing one from the file must revoke it.
     pub(crate) fn refresh(
         &self,
         mut record: StartRecord,
@@ -242,7 +247,10 @@ impl ConfiguredValues {
                 && !record.has(name)
                 && AclPart::from_name(name.as_bytes()).is_some();
             if self.values.get(&**name) == current.get(&**name) && !is_only_saved {
-                record.hashes.insert(name.clone(), hash.clone());
+                let replaced = record.hashes.insert(name.clone(), hash.clone());
+                let revoked =
+                    replaced.filter(|old| old != hash && name == AclPart::DefaultPasswords.name());
+                record.overridden.extend(revoked.map(|old| (name.clone(), old)));
             }
         }
         record
@@ -497,6 +505,21 @@ mod tests {
             (member("--requirepass a"), member("--requirepass b --maxmemory 1mb"));
         let cluster = member("--requirepass a --maxmemory 1mb");
         assert_eq!(files.refresh(before.given, &cluster.values).hashes, cluster.given.hashes);
+    }
+
+    #[test]
+    fn reset_file_does_not_bring_back_its_password() {
+        let (original, saved) = (member("--requirepass old"), member("--requirepass new"));
+        let mut record = saved.refresh(original.given.clone(), &saved.values);
+        for files in [&saved, &original, &original, &saved] {
+            assert_eq!(names(files.changes(&StartKind::Restart, &record, &[], &saved.values)), "");
+            record = files.record_after(&StartKind::Restart, &record);
+        }
+        let edited = member("--requirepass edited");
+        assert_eq!(
+            names(edited.changes(&StartKind::Restart, &record, &[], &saved.values)),
+            "requirepass"
+        );
     }
 
     #[test]

@@ -191,24 +191,33 @@ fn a_rewritten_file_can_be_edited() {
 /// Kubernetes, the cluster keeps its password.
 #[test]
 fn the_original_file_keeps_a_password_that_was_only_rewritten() {
+    for original in ["", "first"] {
+        check_reset_file(original);
+    }
+}
+
+/// `original` is the password in the original file, if any.
+fn check_reset_file(original: &str) {
+    let text = if original.is_empty() { String::new() } else { format!("requirepass {original}") };
     let (dir, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
     let members =
         format!("1=127.0.0.1:{},2=127.0.0.1:{},3=127.0.0.1:{}", ports[0], ports[1], ports[2]);
     let file = dir.path().join("redis.conf");
-    fs::write(&file, "").expect("the directory is writable");
+    fs::write(&file, &text).expect("the directory is writable");
     let mut nodes = ["1", "2", "3"].map(|id| {
         let flags = ["--node-id", id, "--cluster", &members];
         Node::start_with_file((id == "1").then_some(&file), &dir.path().join(id), &flags)
     });
-    assert_logins(&nodes, &[""], &[]);
-    let mut client = log_in(&nodes[0], "");
+    assert_logins(&nodes, &[original], &[]);
+    let mut client = log_in(&nodes[0], original);
     for line in ["CONFIG SET requirepass secret", "CONFIG REWRITE", "SET committed 1"] {
         run(&mut client, line);
     }
-    fs::write(&file, "").expect("the directory is writable");
+    restart_first(&mut nodes, &[]); // the rewritten file can outlast some restarts
+    fs::write(&file, &text).expect("the directory is writable");
     for _ in 0..2 {
         restart_first(&mut nodes, &[]);
-        assert_logins(&nodes, &["secret"], &[""]);
+        assert_logins(&nodes, &["secret"], &[original]);
     }
 }
 
