@@ -82,6 +82,10 @@ pub(crate) enum FatalError {
 enum Shutdown {
     #[default]
     None,
+    /// The event loop begins the shutdown at its next flush.
+    Requested,
+    /// Until this time, open connections can still run the commands that do not block.
+    Finishing { until: Duration },
     /// No new command runs, and commands in flight are completed.
     Draining,
     /// The Raft driver is closing the log.
@@ -94,9 +98,8 @@ pub(crate) struct Lifecycle {
     has_started: bool,
     /// The client that imports Redis's files. No other client is served until it has finished.
     importer: Option<u64>,
-    is_shutdown_requested: bool,
     shutdown: Shutdown,
-    /// When the shutdown began.
+    /// When the shutdown began to close all connections.
     closing_since: Duration,
     /// The earliest time at which a shutdown closes the log.
     drains_until: Duration,
@@ -145,19 +148,38 @@ impl Lifecycle {
         (self.importer, self.has_started) = (None, false);
     }
 
-    /// Records a SHUTDOWN command. The event loop begins the shutdown at its next flush.
-    pub(crate) const fn request_shutdown(&mut self) {
-        self.is_shutdown_requested = true;
+    /// Records a SHUTDOWN command or a signal.
+    pub(crate) fn request_shutdown(&mut self) {
+        if self.shutdown == Shutdown::None {
+            self.shutdown = Shutdown::Requested;
+        }
     }
 
-    pub(crate) const fn is_shutdown_requested(&self) -> bool {
-        self.is_shutdown_requested
+    /// Returns whether a shutdown has been requested, and has not taken its first step.
+    pub(crate) fn is_shutdown_requested(&self) -> bool {
+        self.shutdown == Shutdown::Requested
     }
 
-    /// Returns whether connections are being closed, because the node is shutting down or has
-    /// failed.
-    pub(crate) fn is_closing(&self) -> bool {
+    /// Lets the open connections run commands that do not block, up to the time `until`.
+    pub(crate) const fn begin_finishing(&mut self, until: Duration) {
+        self.shutdown = Shutdown::Finishing { until };
+    }
+
+    /// Returns whether the time of [`Self::begin_finishing`] has come, and connections are still open.
+    pub(crate) fn has_finished(&self, now: Duration) -> bool {
+        matches!(self.shutdown, Shutdown::Finishing { until } if now >= until)
+    }
+
+    /// Returns whether the node refuses new connections and blocking commands, because it is
+    /// shutting down or has failed.
+    pub(crate) fn is_stopping(&self) -> bool {
         self.shutdown != Shutdown::None
+    }
+
+    /// Returns whether all connections are being closed, because the node is shutting down or has
+    /// failed.
+    pub(crate) const fn is_closing(&self) -> bool {
+        matches!(self.shutdown, Shutdown::Draining | Shutdown::ClosingLog)
     }
 
     /// Returns whether the node is shutting down and its log is still open.
@@ -178,7 +200,7 @@ impl Lifecycle {
         }
     }
 
-    /// Returns when the shutdown began. That is 0 if the node has failed.
+    /// Returns when the shutdown began to close all connections. That is 0 if the node has failed.
     pub(crate) const fn closing_since(&self) -> Duration {
         self.closing_since
     }

@@ -158,8 +158,8 @@ impl EventLoop {
         if self.replica.raft().is_overloaded() {
             return self.stop(Err(FatalError::ReplicationOverloaded));
         }
-        if self.front.lifecycle.is_shutdown_requested() {
-            self.begin_shutdown();
+        if self.front.lifecycle.is_stopping() {
+            self.advance_shutdown();
         }
         for client in self.front.clients.take_disconnected() {
             self.replica.clean_up_client(&self.front.env, &client);
@@ -254,23 +254,42 @@ impl EventLoop {
         }
     }
 
-    /// Finishes the commands in flight, closes the connections, and then closes the log.
+    /// Begins a graceful shutdown.
     pub(crate) fn begin_shutdown(&mut self) {
-        if !self.front.lifecycle.is_closing() {
+        self.front.lifecycle.request_shutdown();
+        self.advance_shutdown();
+    }
+
+    /// Disconnects the blocked clients, then the others, and closes the log once the commands in
+    /// flight have finished.
+    ///
+    /// A worker such as Celery's records a job only after it has received the job, and loses it if that
+    /// write fails. A node with workers therefore serves its other connections a little longer.
+    pub(super) fn advance_shutdown(&mut self) {
+        let now = self.front.env.now();
+        if self.front.lifecycle.is_shutdown_requested() {
+            let has_workers = self.front.clients.iter().any(|it| it.block_state.has_proposed());
+            let delay = self.config().request_timeout() / 20 * u32::from(has_workers);
+            self.front.lifecycle.begin_finishing(now + delay);
+            self.replica
+                .close_clients(&self.front, |it| it.block_state.blocking_ticket().is_some());
+            self.update_listeners();
+            self.timers.wake();
+        }
+        if self.front.lifecycle.has_finished(now) {
             let has_peers = self.front.lifecycle.has_started() && !self.replica.is_sole_voter();
             let grace = if has_peers { SHUTDOWN_GRACE } else { Duration::ZERO };
-            self.front.lifecycle.begin_closing(self.front.env.now(), grace);
-            self.replica.close_all_clients(&self.front);
-            self.update_listeners();
+            self.front.lifecycle.begin_closing(now, grace);
+            self.replica.close_clients(&self.front, |_| true);
+            self.replica.begin_shutdown(now);
+            self.poll_deferred_commands(false);
         }
-        self.replica.begin_shutdown(self.front.env.now());
-        self.poll_deferred_commands(false);
         self.close_log_if_drained();
     }
 
     /// Closes the log once no request is waiting for its reply. Without a quorum, this happens when
     /// all of them have timed out.
-    pub(super) fn close_log_if_drained(&mut self) {
+    fn close_log_if_drained(&mut self) {
         if !self.front.lifecycle.may_close_log(|| self.front.env.now()) {
             return;
         }

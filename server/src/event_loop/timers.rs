@@ -115,7 +115,7 @@ impl EventLoop {
         }
         self.replica.report_reads(&self.front);
         self.evictor.log_evicted_collections(&mut self.replica, &self.front);
-        self.close_log_if_drained();
+        self.advance_shutdown();
     }
 
     /// Sends this node's status to its peers, if it is due or has an important change.
@@ -191,7 +191,7 @@ impl EventLoop {
         let until = replica.log_time(&front.env).0 + IDLE_TICK_EVERY.as_millis() as u64;
         let is_due = replica.machine().next_deadline().is_some_and(|due| due.0 <= until);
         let is_in_service = front.lifecycle.has_started()
-            && !front.lifecycle.is_closing()
+            && !front.lifecycle.is_stopping()
             && !replica.is_unavailable()
             && replica.status().leader_id() != 0;
         let is_busy = replica.has_pending_requests()

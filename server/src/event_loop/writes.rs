@@ -27,6 +27,9 @@ pub(super) fn write(
     (spec, request): (CoreSpec, &Request<'_>),
 ) {
     let (argv, once) = (request.argv, request.recorded_id());
+    if front.lifecycle.is_stopping() && spec.handler.may_block(argv) {
+        return client.replies.borrow_mut().mute_and_close();
+    }
     if let Handler::WriteUnlessNoOp { no_op, .. } = spec.handler
         && once.is_none()
         && answer_no_op(front, replica, client, call, (spec, no_op), argv)

@@ -58,7 +58,7 @@ impl Access<'_> {
             let mut replies = client.replies.borrow_mut();
             replies.reply(Protocol::Resp2, &Reply::Error(error));
             replies.close_after_replies();
-        } else if self.lifecycle.is_closing() {
+        } else if self.lifecycle.is_stopping() {
             client.replies.borrow_mut().close_after_replies();
         }
         Ok(client)

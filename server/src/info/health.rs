@@ -48,7 +48,7 @@ pub(crate) fn problems(node: NodeView<'_>) -> Vec<Problem> {
 pub(crate) fn readiness_problem(node: NodeView<'_>) -> Option<Problem> {
     let (lifecycle, waiting) = (&node.front.lifecycle, node.status().wait_reason());
     Some(match node.replica.health() {
-        _ if lifecycle.is_closing() => {
+        _ if lifecycle.is_stopping() => {
             Severity::Notice.problem("shutting-down", "this node is shutting down")
         }
         StateHealth::Diverged => Severity::Error.problem(

@@ -20,7 +20,7 @@ use steadfast_replication::types::{Progress, UNAVAILABLE_AFTER};
 
 use super::Replica;
 use super::blocked::{UNBLOCK_TICKET, is_cleanup};
-use crate::client::ReplyTo;
+use crate::client::{Client, ReplyTo};
 use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
@@ -183,7 +183,7 @@ impl Replica {
             Availability::Available | Availability::Recovering { .. } if is_unavailable => {
                 self.raft.send(DriverRequest::SetHasClosedClients(true));
                 self.blocked.close_all();
-                self.close_all_clients(front);
+                self.close_clients(front, |_| true);
                 Availability::Unavailable
             }
             Availability::Unavailable if !is_unavailable => recovering(),
@@ -209,10 +209,10 @@ impl Replica {
         };
     }
 
-    /// Runs no further command on any open connection, and closes each one when its requests in
+    /// Runs no further command on the selected connections, and closes each one when its requests in
     /// flight have ended. Blocked commands are cancelled through the log.
-    pub(crate) fn close_all_clients(&mut self, front: &Frontend) {
-        for client in front.clients.iter() {
+    pub(crate) fn close_clients(&mut self, front: &Frontend, selects: impl Fn(&Client) -> bool) {
+        for client in front.clients.iter().filter(|client| selects(client)) {
             client.replies.borrow_mut().mute_and_close();
             self.clean_up_client(&front.env, client);
         }

@@ -115,6 +115,24 @@ fn stopping_all_nodes_at_once_costs_a_job_one_delivery() {
     expect(&mut worker, &[("BRPOP q 0", "[q job]"), ("QUEUE PENDING q", "deliveries 2")]);
 }
 
+/// Celery records a job only after it has received the job, and on another connection.
+#[test]
+fn a_stopping_node_disconnects_its_workers_before_other_clients() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &["--request-timeout", "60000"]);
+    let (mut idle, mut busy, mut other) =
+        (blocked_client(&node, "BRPOP none 0", 1), node.client(), node.client());
+    expect(&mut other, &[("LPUSH q first second", "2")]);
+    expect(&mut busy, &[("BRPOP q 0", "[q first]")]);
+    node.signal("TERM");
+    assert!(idle.receive().is_err());
+    expect(&mut other, &[("HSET unacked 1 first", "1")]);
+    assert!(busy.call(&["BRPOP", "q", "0"]).is_err());
+    assert_eq!(node.exit_code(), Some(0));
+    node.restart();
+    expect(&mut node.client(), &[("HGET unacked 1", "first"), ("LRANGE q 0 -1", "[second]")]);
+}
+
 #[test]
 fn a_push_directly_after_client_kill_stays_in_its_list() {
     let dir = TempDir::new();

@@ -103,7 +103,7 @@ const fn scope_at_startup(config: &Config) -> ListenScope {
 
 /// Returns where a node with `refuse-when-unavailable` must listen now.
 pub(super) fn current_scope(front: &Frontend, replica: &Replica) -> ListenScope {
-    let cannot_serve = front.lifecycle.is_closing()
+    let cannot_serve = front.lifecycle.is_stopping()
         || replica.is_unavailable()
         || replica.is_restoring()
         || replica.check_health().is_err();
@@ -203,7 +203,7 @@ async fn accept<N: Listeners>(
     loop {
         match net.accept(&mut bound_listener.listener).await {
             // A client tries its next address only if the connection is refused.
-            Ok(_) if event_loop.borrow().front.lifecycle.is_closing() => return,
+            Ok(_) if event_loop.borrow().front.lifecycle.is_stopping() => return,
             Ok((stream, address)) => {
                 if is_injected(Canary::ListenerClosed)
                     && event_loop.borrow().front.clients.count() > 100
