@@ -167,6 +167,36 @@ fn every_page_is_in_the_table_of_contents() {
     }
 }
 
+/// Returns the number of words on a page, as `wc -w` counts them, or 0 if the page is generated.
+fn handwritten_words(page: &Path) -> usize {
+    let text = fs::read_to_string(page).expect("the page is readable");
+    if text.contains("\n<!-- Generated ") { 0 } else { text.split_whitespace().count() }
+}
+
+/// To add to the manual beyond these limits, remove something else.
+#[test]
+fn the_manual_stays_short() {
+    let is_page = |path: &PathBuf| {
+        path.starts_with(root().join("docs")) && path.extension().is_some_and(|it| it == "md")
+    };
+    let all: usize = files().into_iter().filter(is_page).map(|it| handwritten_words(&it)).sum();
+    let first_pages = ["README.md", "docs/getting-started.md", "docs/runbook.md"];
+    let first: usize = first_pages.iter().map(|it| handwritten_words(&root().join(it))).sum();
+    println!("handwritten words: {all} in the manual, {first} on the first pages");
+    assert!(all <= 85_000 && first <= 4_000);
+}
+
+#[test]
+fn the_runbook_has_a_row_for_every_alert() {
+    let read = |path| fs::read_to_string(root().join(path)).expect("the file exists");
+    let (rules, runbook) = (read("deploy/prometheus/alerts.yml"), read("docs/runbook.md"));
+    let alerts: Vec<_> =
+        rules.lines().filter_map(|it| it.trim().strip_prefix("- alert: ")).collect();
+    let rows = runbook.lines().filter_map(|it| it.strip_prefix("| `")?.split('`').next());
+    assert!(!alerts.is_empty());
+    assert_eq!(rows.collect::<Vec<_>>(), alerts);
+}
+
 /// The feature `canaries` must never be enabled by default.
 #[test]
 fn injected_bugs_stay_out_of_releases() {

@@ -88,7 +88,7 @@ pub const BASIC: &str = "basic";
 pub struct Scenario {
     /// The name on the command line.
     pub name: &'static str,
-    /// A one-line description for users.
+    /// A one-line description for docs/simulation-reference.md.
     pub description: &'static str,
     /// Expands a seed into a plan.
     plan: fn(u64) -> Plan,

@@ -97,7 +97,7 @@ impl DetectionMatrix {
             "{:20} {:>5} {:>5}  bugs found alone, or why there are none",
             "check", "finds", "alone"
         )];
-        for CheckerSpec { check, never_alone_because } in canary::CHECKERS {
+        for CheckerSpec { check, never_alone_because, .. } in canary::CHECKERS {
             let found = self.found.get(*check).map_or(0, BTreeSet::len);
             let names: Vec<&str> = self.alone.get(*check).into_iter().flatten().copied().collect();
             let (count, names) = (names.len(), names.join(" "));

@@ -4,6 +4,7 @@
 
 mod checkers;
 mod disk;
+mod docs;
 mod marks;
 mod model;
 mod seeds;

@@ -1,15 +1,18 @@
-//! Generates docs/commands.md from the two command tables and the notes below, and
-//! docs/configuration.md from the settings table. The tests fail if a page is out of date.
-//! `UPDATE_GOLDENFILES=1 cargo test --test node docs::` regenerates both.
+//! Generates docs/commands.md from the two command tables and the notes below,
+//! docs/configuration.md from the settings table, and docs/options.md from the help of the binary.
+//! The tests fail if a page is out of date. `UPDATE_GOLDENFILES=1 cargo test --test node docs::`
+//! regenerates them.
 
 use std::fmt::Write;
 use std::fs;
-use std::path::Path;
 
+use goldenfile::Mint;
 use steadfast_core::commands;
 use steadfast_core::spec::{Arity, CommandGroup, CommandSpec};
 use steadfast_server::commands::{self as local, LocalHandler};
 use steadfast_server::config::{Effect, directives};
+
+use crate::harness::steadfast;
 
 const COMMANDS_INTRO: &str = "# Commands
 
@@ -245,28 +248,76 @@ fn settings_page() -> String {
     page
 }
 
-/// Asserts that the file `name` in `docs` equals the generated `page`.
-fn assert_page_is_current(name: &str, page: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        fs::write(&path, page).expect("the repository is writable");
+const OPTIONS_INTRO: &str = "# Options of the tools
+
+<!-- Generated from the help of the binary by server/cli/tests/node/docs.rs. Do not edit. -->
+
+This page shows the built-in help of every subcommand. [Command-line tools](tools.md) explains their behavior and their exit codes.
+[Settings](configuration.md) lists the options of `steadfast server`. The [connection options](#connection-options) are listed once, at the
+end.
+";
+
+/// Returns the help of a subcommand, such as `steadfast cluster add`, at a fixed width.
+fn help(name: &str) -> String {
+    let arguments: Vec<&str> = match name {
+        "steadfast cli" => vec!["cli", "--help"], // it has its own parser
+        _ => ["help"].into_iter().chain(name.split(' ').skip(1)).collect(),
+    };
+    let output = steadfast(&arguments).env("COLUMNS", "90").env("NO_COLOR", "1").output();
+    let output = output.expect("the binary runs");
+    assert!(output.status.success(), "{name}: {output:?}");
+    String::from_utf8(output.stdout).expect("the help is text")
+}
+
+/// Appends the help of `name` and of its subcommands, without the options in `connection`.
+fn append_help(page: &mut String, name: &str, connection: &str) {
+    let text = help(name);
+    *page += &["\n## `", name, "`\n\n```text\n"].concat();
+    let (has_connection, mut is_omitted) = (text.contains("--uri <URI>"), false);
+    // The help of `cli` begins with the version.
+    let lines = text.lines().skip_while(|line| line.is_empty() || line.starts_with("redis-cli "));
+    for line in lines {
+        // The description of an option is indented further than its name.
+        if !line.is_empty() && !line.starts_with("       ") {
+            let option = line.trim_start().split("  ").next().unwrap_or_default();
+            is_omitted = has_connection && option.starts_with('-') && connection.contains(option);
+        }
+        if line.starts_with("  -u, --uri <URI>") {
+            *page += "      (the connection options)\n";
+        } else if !is_omitted || line.is_empty() && !page.ends_with("\n\n") {
+            *page += &[line.trim_end(), "\n"].concat();
+        }
     }
-    let file = fs::read_to_string(path).expect("the page is part of the repository");
-    for (line, (actual, expected)) in file.lines().zip(page.lines()).enumerate() {
-        assert_eq!(
-            actual,
-            expected,
-            "line {}: run with UPDATE_GOLDENFILES=1 to regenerate the page",
-            line + 1
-        );
+    *page += "```\n";
+    let subcommands = text.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let subcommands = subcommands.take_while(|line| !line.starts_with("  help "));
+    for subcommand in subcommands.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()) {
+        if !subcommand.is_empty() {
+            append_help(page, &[name, " ", subcommand].concat(), connection);
+        }
     }
-    assert_eq!(file.len(), page.len());
+}
+
+fn options_page() -> String {
+    // This subcommand has no options of its own.
+    let text = help("steadfast cluster stepdown");
+    let (_, connection) = text.split_once("Options:\n").expect("the help lists the options");
+    let mut page = OPTIONS_INTRO.to_owned();
+    append_help(&mut page, "steadfast", connection);
+    page + "\n## Connection options\n\n```text\n" + connection + "```\n"
 }
 
 #[test]
 fn generated_pages_are_current() {
-    assert_page_is_current("commands.md", &page());
-    assert_page_is_current("configuration.md", &settings_page());
+    let mut docs = Mint::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs"));
+    for (name, page) in [
+        ("commands.md", page()),
+        ("configuration.md", settings_page()),
+        ("options.md", options_page()),
+    ] {
+        let path = docs.new_goldenpath(name).expect("the name is relative");
+        fs::write(path, page).expect("the temporary directory is writable");
+    }
 }
 
 #[test]
