@@ -68,7 +68,15 @@ impl CommandLine {
         if argv.get(1).is_some_and(|first| first == "cli") {
             return Self { command: Command::Cli(CliArgs { args: argv.split_off(2) }) };
         }
-        let mut parsed = Self::parse_from(argv);
+        let mut parsed = Self::try_parse_from(&argv).unwrap_or_else(|error| {
+            // A tool without a host takes `-h` for help, and would exit with 0 without doing its work.
+            let has_host = argv.iter().rev().skip(1).any(|it| it == "-h");
+            if error.kind() == ErrorKind::DisplayHelp && has_host && !argv.contains(&"--help".into()) {
+                let text = "this command connects to no node, so it has no -h HOST. Nothing was done. See --help\n";
+                clap::Error::raw(ErrorKind::UnknownArgument, text).exit();
+            }
+            error.exit()
+        });
         // Not a clap value parser, whose error message would repeat the password in the URI.
         if let Some(Err(error)) = parsed.command.node_mut().map(NodeArgs::resolve_uri) {
             clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")).exit();

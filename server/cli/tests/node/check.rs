@@ -107,3 +107,11 @@ fn incomplete_copies_and_damaged_small_files_are_rejected() {
         }
     }
 }
+
+#[test]
+fn a_host_is_not_taken_for_a_request_for_help() {
+    let code = |args: &[&str]| steadfast(args).output().expect("the binary runs").status.code();
+    assert_eq!(code(&["check", "missing.rdb", "-h", "redis"]), Some(2));
+    assert_eq!(code(&["check", "-h"]), Some(0));
+    assert_eq!(code(&["status", "-h", "redis", "--help"]), Some(0));
+}
