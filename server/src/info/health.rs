@@ -151,7 +151,7 @@ fn progress_problem(node: NodeView<'_>) -> Option<Problem> {
             "no-progress",
             "this node cannot finish starting, because it gets no committed entries from its \
              leader. Check the other nodes. If the volumes were restored from snapshots, this one \
-             may be newer than the others: see docs/disaster-recovery.md",
+             may be newer than the others: see docs/backup.md",
         ),
         None => return None,
     };

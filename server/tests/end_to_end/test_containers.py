@@ -23,6 +23,7 @@ import redis
 
 from harness.docker import REDIS_IMAGE, copy_workspace, create_redis_image, removing_containers, shell
 from harness.isolation import CLIENT_PORT
+from harness.pages import commands
 from harness.plain_client import connect
 from harness.processes import wait_until
 
@@ -405,6 +406,23 @@ def test_rolling_upgrade_of_three_nodes_loses_no_write():
     count = int(shell("docker run --rm --network ai-launchpad_backend steadfast redis-cli -h redis get counter"))
     assert incrementer.acknowledged <= count <= incrementer.acknowledged + incrementer.unknown
     shell("./launchpad.sh stop")
+
+
+def test_tasks_of_the_runbook():
+    """Runs the tasks in one shell, with the steps that the page describes in words."""
+    cli = "docker compose exec -T $NODE redis-cli"
+    steps = {
+        "Tasks with Docker Compose": f"{cli} set key value && sed -i -E 's/# (env_file:|  - .env.redis)/\\1/' docker-compose.*.yml",
+        "Set a password": "redis-cli -h localhost get key | grep NOAUTH",
+        "Back up": "",
+        "Grow to three nodes": "",
+        "Restore a backup": f"{cli} flushall",
+        "Undo a flush": "",
+        "Replace a node": "docker compose exec -T redis-3 redis-cli get key",
+    }
+    script = "".join(f"{''.join(commands('runbook.md', heading))}{afterwards}\n" for heading, afterwards in steps.items())
+    Path("tasks.sh").write_text(script)
+    assert shell("sh -e tasks.sh </dev/null").splitlines()[-1] == "value"
 
 
 def test_launchpad_falls_back_to_compose_version_1(monkeypatch, tmp_path):

@@ -1,5 +1,5 @@
 //! Tests of `steadfast recover` and `steadfast export` on the directories of real nodes.
-//! `runbook.rs` tests the documented procedures.
+//! `disaster_recovery.rs` tests the documented procedures.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -8,12 +8,12 @@ use crate::harness::{Node, TempDir, free_port, query, steadfast, wait_for};
 use crate::recover::{SMALL_SEGMENTS, corrupt, locate, write};
 use crate::three_nodes::Cluster;
 
-const RUNBOOK: &str = include_str!("../../../../docs/disaster-recovery.md");
+const PAGE: &str = include_str!("../../../../docs/disaster-recovery.md");
 
-/// Returns the runbook's commands, grouped by heading.
+/// Returns the page's commands, grouped by heading.
 fn sections() -> BTreeMap<&'static str, Vec<&'static str>> {
     let (mut sections, mut heading) = (BTreeMap::<_, Vec<_>>::new(), "");
-    for line in RUNBOOK.lines() {
+    for line in PAGE.lines() {
         if line.starts_with('#') {
             heading = line.trim_start_matches(['#', ' ']);
         } else if let Some(command) = line.strip_prefix("    ") {
@@ -23,7 +23,7 @@ fn sections() -> BTreeMap<&'static str, Vec<&'static str>> {
     sections
 }
 
-/// Follows the runbook in a temporary directory.
+/// Follows the page in a temporary directory.
 struct Operator {
     /// The sections that have not been run.
     sections: BTreeMap<&'static str, Vec<&'static str>>,
@@ -40,7 +40,7 @@ impl Operator {
     /// comment `# fails` must fail.
     fn follow(&mut self, heading: &str, replacements: &[(&str, String)]) {
         self.nodes.clear();
-        for line in self.sections.remove(heading).expect("the runbook has this section") {
+        for line in self.sections.remove(heading).expect("the page has this section") {
             let (command, comment) = line.split_once('#').unwrap_or((line, ""));
             let (command, redirect) = command.split_once(" > ").unwrap_or((command, ""));
             let port = self.nodes.first().map_or(0, |node| node.port);
@@ -91,7 +91,7 @@ impl Operator {
 }
 
 #[test]
-fn the_disaster_recovery_runbook_works() {
+fn the_documented_procedures_work() {
     let mut operator = Operator { sections: sections(), nodes: Vec::new(), dir: TempDir::new() };
     single_node_disasters(&mut operator);
     cluster_disasters(&mut operator);
