@@ -44,6 +44,7 @@ ENVIRONMENTS = {
     "test_python_shards.py": ["base", "latest"],
     "test_queues_in_full_cache.py": ["latest"],
     "test_search.py": ["base", "latest"],
+    "test_soak.py": ["latest"],
     "test_tls.py": ["base", "latest"],
 }
 
@@ -56,6 +57,7 @@ def pytest_addoption(parser):
     parser.addoption("--busy-keys", type=int, default=200_000, help="how many keys the test with a slow KEYS command creates")
     parser.addoption("--chaos-minutes", type=float, default=2, help="how long the chaos test injects faults")
     parser.addoption("--chaos-seed", type=int, default=1, help="the seed for the faults, clients and packet loss of the chaos test")
+    parser.addoption("--soak-minutes", type=float, default=100, help="how long the soak test runs its workloads")
     parser.addoption("--procedures", default="", help="the production procedures to run, separated by spaces (default: all)")
 
 

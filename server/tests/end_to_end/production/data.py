@@ -35,23 +35,23 @@ return {scan[1], rows}
 """
 
 
-def _text(seed, size):
+def text_of(seed, size):
     return hashlib.shake_128(str(seed).encode()).hexdigest(size // 2)
 
 
 def _value(key):
-    return _text(key, int(key.split(":")[2]))
+    return text_of(key, int(key.split(":")[2]))
 
 
 def _document(key):
-    return {"name": key, "price": int(key.split(":")[1]), "description": " ".join(_text((key, word), 4) for word in range(20))}
+    return {"name": key, "price": int(key.split(":")[1]), "description": " ".join(text_of((key, word), 4) for word in range(20))}
 
 
 def _chunks(items, size):
     return (items[start : start + size] for start in range(0, len(items), size))
 
 
-def _for_each(client, keys, command):
+def for_each(client, keys, command):
     """Returns the reply to `command(key)` for each key."""
     replies = []
     for chunk in _chunks(keys, 200):
@@ -66,14 +66,14 @@ def write_batch(client, name):
     """Writes one batch of cache entries, the larger ones with a TTL. Returns a sample of the keys that has every size."""
     small, medium, large = ([f"cache:{name}:{size}:{number}" for number in range(count)] for size, count in BATCH.items())
     client.mset({key: _value(key) for key in small})
-    _for_each(client, medium + large, lambda key: ("SET", key, _value(key), "EX", TTL_SECONDS))
+    for_each(client, medium + large, lambda key: ("SET", key, _value(key), "EX", TTL_SECONDS))
     return small[::20] + medium[::10] + large
 
 
 def write_sessions(client, count):
     """Writes sessions that `check_entries` can check, and returns their keys."""
     keys = [f"session:user:400:{number}" for number in range(count)]
-    _for_each(client, keys, lambda key: ("SET", key, _value(key), "EX", TTL_SECONDS))
+    for_each(client, keys, lambda key: ("SET", key, _value(key), "EX", TTL_SECONDS))
     return keys
 
 
@@ -86,8 +86,8 @@ def refill(client):
 
 def check_entries(client, keys, share):
     """Fails if a cache entry has a wrong value or TTL, or if less than `share` of the entries exists."""
-    values = {key: value for key, value in _for_each(client, keys, lambda key: ("GET", key)).items() if value is not None}
-    ttls = _for_each(client, list(values), lambda key: ("TTL", key))
+    values = {key: value for key, value in for_each(client, keys, lambda key: ("GET", key)).items() if value is not None}
+    ttls = for_each(client, list(values), lambda key: ("TTL", key))
     for key, value in values.items():
         assert value == _value(key), f"{key} has a wrong value"
         has_right_ttl = ttls[key] == -1 if len(value) == min(BATCH) else 0 < ttls[key] <= TTL_SECONDS
@@ -97,7 +97,7 @@ def check_entries(client, keys, share):
 
 def check_orders(client, request_ids):
     """Fails unless the list that each request has written exists. A library's retry may have added the element twice."""
-    orders = _for_each(client, request_ids, lambda request_id: ("LRANGE", f"order:{request_id}", 0, -1))
+    orders = for_each(client, request_ids, lambda request_id: ("LRANGE", f"order:{request_id}", 0, -1))
     lost = [request_id for request_id, elements in orders.items() if set(elements) != {request_id}]
     assert orders and not lost, f"{len(lost)} of {len(orders)} acknowledged writes are lost: {lost[:5]}"
 
@@ -141,7 +141,7 @@ def _collection_client(client):
 def _write_collection(client):
     client = _collection_client(client)
     for numbers in _chunks(range(ELEMENTS), 256):
-        client.rpush(COLLECTION, *(_text(number, ELEMENT_BYTES) for number in numbers))
+        client.rpush(COLLECTION, *(text_of(number, ELEMENT_BYTES) for number in numbers))
 
 
 def _send_large_requests(client):
@@ -190,17 +190,17 @@ class Data:
         self._has_locks, self._has_cache, self._share = True, True, 0.9  # the application's writes evict a few entries
         sample = _fill_redis(client) if is_plain else _fill(client)
         client.lpush(QUEUE, *JOBS)
-        _for_each(client, LOCKS, lambda key: ("SET", key, _text(key, 32), "NX", "EX", TTL_SECONDS))
+        for_each(client, LOCKS, lambda key: ("SET", key, text_of(key, 32), "NX", "EX", TTL_SECONDS))
         if not is_plain:
             self._add_extensions(client)
-        self._sample = [key for key, ttl in _for_each(client, sample, lambda key: ("TTL", key)).items() if ttl != -2]
+        self._sample = [key for key, ttl in for_each(client, sample, lambda key: ("TTL", key)).items() if ttl != -2]
         assert {len(_value(key)) for key in self._sample} == set(BATCH), "the cache lacks a size of values"
 
     def _add_extensions(self, client):
         schema = "$.price AS price NUMERIC $.description AS description TEXT"
         client.execute_command(*f"FT.CREATE products ON JSON PREFIX 1 product: SCHEMA {schema}".split())
-        _for_each(client, DOCUMENTS, lambda key: ("JSON.SET", key, "$", json.dumps(_document(key))))
-        _for_each(client, FAIR_LOCKS, lambda key: ("BSETNX", key, _text(key, 32), TTL_SECONDS * 1000, 1))
+        for_each(client, DOCUMENTS, lambda key: ("JSON.SET", key, "$", json.dumps(_document(key))))
+        for_each(client, FAIR_LOCKS, lambda key: ("BSETNX", key, text_of(key, 32), TTL_SECONDS * 1000, 1))
         client.execute_command("QUEUE", "SET", QUEUE)
         self.hold_jobs(client)
 
@@ -234,7 +234,7 @@ class Data:
     def _check_locks(self, client):
         for key in self._locks:
             owner = client.get(key)
-            assert owner == (_text(key, 32) if self._has_locks else None), f"{key} has the owner {owner}"
+            assert owner == (text_of(key, 32) if self._has_locks else None), f"{key} has the owner {owner}"
             assert not owner or 0 < client.ttl(key) <= TTL_SECONDS, f"{key} has a wrong TTL"
 
     def _check_jobs(self, client):
@@ -247,7 +247,7 @@ class Data:
         assert sorted(jobs) == sorted(JOBS), f"{len(jobs)} of {len(JOBS)} jobs are queued or pending"
 
     def _check_index(self, client):
-        stored = {key: text for key, text in _for_each(client, DOCUMENTS, lambda key: ("JSON.GET", key)).items() if text}
+        stored = {key: text for key, text in for_each(client, DOCUMENTS, lambda key: ("JSON.GET", key)).items() if text}
         assert len(stored) >= self._share * len(DOCUMENTS), f"only {len(stored)} of {len(DOCUMENTS)} documents are left"
         assert all(json.loads(text) == _document(key) for key, text in stored.items()), "a document has changed"
         _, *found = client.execute_command("FT.SEARCH", "products", "@price:[500 +inf]", "NOCONTENT", "LIMIT", 0, len(DOCUMENTS))
@@ -259,5 +259,5 @@ def _check_collection(client):
     client = _collection_client(client)
     assert (length := client.llen(COLLECTION)) == ELEMENTS, f"the list has {length} of {ELEMENTS} elements"
     for numbers in _chunks(range(ELEMENTS), 256):
-        expected = [_text(number, ELEMENT_BYTES) for number in numbers]
+        expected = [text_of(number, ELEMENT_BYTES) for number in numbers]
         assert client.lrange(COLLECTION, numbers[0], numbers[-1]) == expected, f"the list differs after element {numbers[0]}"

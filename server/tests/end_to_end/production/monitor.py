@@ -15,7 +15,7 @@ SAMPLE_SECONDS = 0.1
 UNMONITORED = "unmonitored"
 
 
-def _disk_bytes(directory):
+def disk_usage(directory):
     blocks = {}  # by inode, so that hard links count once
     with contextlib.suppress(FileNotFoundError):
         for path in directory.rglob("*"):
@@ -33,7 +33,7 @@ class Monitor:
         self._stream = processes.start(["docker", "events", "--format", "{{json .}}", *filters])
         self._initial = shell("docker ps --quiet --no-trunc --filter ancestor=steadfast").split()
         self._volumes = Path(shell("docker info --format '{{.DockerRootDir}}' 2>/dev/null"), "volumes")
-        self._memory_bytes = self._disk_bytes = 0
+        self._memory_bytes = self.disk_usage = 0
         self._stop, self._sampling = threading.Event(), None
 
     def __enter__(self):
@@ -54,12 +54,12 @@ class Monitor:
             for container in {*self._initial, *(event["id"] for event in self._events())}:
                 with contextlib.suppress(OSError):  # a stopped container has no control group
                     self._memory_bytes = max(self._memory_bytes, anonymous_bytes(f"docker/{container}"))
-            self._disk_bytes = max([self._disk_bytes, *map(_disk_bytes, self._volumes.iterdir())])
+            self.disk_usage = max([self.disk_usage, *map(disk_usage, self._volumes.iterdir())])
 
     def peaks(self):
         """Returns the most memory that one container has used, without its file cache, and the largest size of one volume, in bytes."""
-        assert self._memory_bytes and self._disk_bytes, "no container was measured"
-        return self._memory_bytes, self._disk_bytes
+        assert self._memory_bytes and self.disk_usage, "no container was measured"
+        return self._memory_bytes, self.disk_usage
 
     def _exits(self):
         """Yields the service, the exit code and the signals from Docker for each exit of a node."""
