@@ -10,7 +10,7 @@ use steadfast_sim::scenario;
 
 /// Returns the rows of a table of names and descriptions, sorted by name.
 fn rows<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> String {
-    let sorted = BTreeMap::from_iter(entries).into_iter();
+    let sorted = entries.collect::<BTreeMap<_, _>>().into_iter();
     sorted.map(|(name, text)| ["| `", name, "` | ", text, " |\n"].concat()).collect()
 }
 
