@@ -191,13 +191,14 @@ fn a_rewritten_file_can_be_edited() {
 /// Kubernetes, the cluster keeps its password.
 #[test]
 fn the_original_file_keeps_a_password_that_was_only_rewritten() {
-    for original in ["", "first"] {
-        check_reset_file(original);
+    for (original, restarts) in [("", 0), ("first", 0), ("first", 1)] {
+        check_reset_file(original, restarts);
     }
 }
 
-/// `original` is the password in the original file, if any.
-fn check_reset_file(original: &str) {
+/// `original` is the password in the original file, if any. The node restarts `restarts` times before
+/// its file is reset.
+fn check_reset_file(original: &str, restarts: usize) {
     let text = if original.is_empty() { String::new() } else { format!("requirepass {original}") };
     let (dir, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
     let members =
@@ -213,7 +214,7 @@ fn check_reset_file(original: &str) {
     for line in ["CONFIG SET requirepass secret", "CONFIG REWRITE", "SET committed 1"] {
         run(&mut client, line);
     }
-    restart_first(&mut nodes, &[]); // the rewritten file can outlast some restarts
+    (0..restarts).for_each(|_| restart_first(&mut nodes, &[]));
     fs::write(&file, &text).expect("the directory is writable");
     for _ in 0..2 {
         restart_first(&mut nodes, &[]);
