@@ -6,7 +6,6 @@ A second connection sends PING continuously. The CPU time of the event loop thre
 iteration, even on a busy machine. Prints the maximum of each round in milliseconds, starting with an idle node, and the median
 step of a defragmentation. With --gate, fails if the median of a row exceeds its limit."""
 
-import functools
 import itertools
 import random
 import statistics
