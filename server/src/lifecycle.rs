@@ -99,8 +99,8 @@ pub(crate) struct Lifecycle {
     /// The client that imports Redis's files. No other client is served until it has finished.
     importer: Option<u64>,
     shutdown: Shutdown,
-    /// When the shutdown began to close all connections.
-    closing_since: Duration,
+    /// When the shutdown took its first step.
+    stopping_since: Duration,
     /// The earliest time at which a shutdown closes the log.
     drains_until: Duration,
     result: Option<Result<(), FatalError>>,
@@ -160,9 +160,9 @@ impl Lifecycle {
         self.shutdown == Shutdown::Requested
     }
 
-    /// Lets the open connections run commands that do not block, up to the time `until`.
-    pub(crate) const fn begin_finishing(&mut self, until: Duration) {
-        self.shutdown = Shutdown::Finishing { until };
+    /// Lets the open connections run commands that do not block, for `duration`.
+    pub(crate) fn begin_finishing(&mut self, now: Duration, duration: Duration) {
+        (self.shutdown, self.stopping_since) = (Shutdown::Finishing { until: now + duration }, now);
     }
 
     /// Returns whether the time of [`Self::begin_finishing`] has come, and connections are still open.
@@ -195,14 +195,13 @@ impl Lifecycle {
     /// Begins a shutdown that keeps the log open for at least `grace`.
     pub(crate) fn begin_closing(&mut self, now: Duration, grace: Duration) {
         if !self.is_closing() {
-            (self.shutdown, self.closing_since, self.drains_until) =
-                (Shutdown::Draining, now, now + grace);
+            (self.shutdown, self.drains_until) = (Shutdown::Draining, now + grace);
         }
     }
 
-    /// Returns when the shutdown began to close all connections. That is 0 if the node has failed.
-    pub(crate) const fn closing_since(&self) -> Duration {
-        self.closing_since
+    /// Returns when the shutdown took its first step. That is 0 if the node has failed without one.
+    pub(crate) const fn stopping_since(&self) -> Duration {
+        self.stopping_since
     }
 
     pub(crate) fn begin_closing_log(&mut self) {

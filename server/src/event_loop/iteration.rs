@@ -20,6 +20,9 @@ use crate::stats::Stats;
 /// stop together, each needs the others to commit its last requests. These include the return of
 /// its jobs, which waits for the other nodes to report their own workers as gone.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(300);
+/// The longest time for which a stopping node serves its other clients after its workers. The final
+/// save comes after that, and `docker stop` kills the process after ten seconds.
+const FINISHING_MAX: Duration = Duration::from_secs(2);
 
 impl EventLoop {
     /// Handles one event from the Raft driver. Call [`Self::settle`] after the last event of an
@@ -269,8 +272,8 @@ impl EventLoop {
         let now = self.front.env.now();
         if self.front.lifecycle.is_shutdown_requested() {
             let has_workers = self.front.clients.iter().any(|it| it.block_state.has_proposed());
-            let delay = self.config().request_timeout() / 20 * u32::from(has_workers);
-            self.front.lifecycle.begin_finishing(now + delay);
+            let delay = (self.config().request_timeout() / 20).min(FINISHING_MAX);
+            self.front.lifecycle.begin_finishing(now, delay * u32::from(has_workers));
             self.replica
                 .close_clients(&self.front, |it| it.block_state.blocking_ticket().is_some());
             self.update_listeners();

@@ -119,7 +119,7 @@ fn stopping_all_nodes_at_once_costs_a_job_one_delivery() {
 #[test]
 fn a_stopping_node_disconnects_its_workers_before_other_clients() {
     let dir = TempDir::new();
-    let mut node = Node::start(dir.path(), &["--request-timeout", "60000"]);
+    let mut node = Node::start(dir.path(), &["--request-timeout", "86400000"]);
     let (mut idle, mut busy, mut other) =
         (blocked_client(&node, "BRPOP none 0", 1), node.client(), node.client());
     expect(&mut other, &[("LPUSH q first second", "2")]);

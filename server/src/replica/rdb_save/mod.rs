@@ -530,7 +530,7 @@ impl RdbSaves {
         tracing::info!("Saving the final RDB snapshot before exiting.");
         let is_optional = cause.is_some() && option.is_none() && !persistence.is_off();
         self.final_save_deadline =
-            is_optional.then(|| front.lifecycle.closing_since() + FINAL_SAVE_MAX);
+            is_optional.then(|| front.lifecycle.stopping_since() + FINAL_SAVE_MAX);
         // so that clients of the leader do not have to wait for the save
         replica.raft.send(DriverRequest::TransferLeadership { to: None });
         self.begin_automatic_save(front, SaveCause::Shutdown);
