@@ -489,6 +489,8 @@ pub enum Canary {
     RestoreDropsExpiry,
     /// Undoing a flush overwrites the keys that were written after the flush.
     UndoOverwrites,
+    /// An undo brings back a key that was deleted while it ran.
+    UndoMissesDeletion,
     /// A load stores keys that do not fit, so that other keys are evicted.
     LoadIgnoresLimit,
     /// The client that runs a load is not told of evictions.

@@ -4,7 +4,7 @@
 //! backups do not. `.ci/record-formats` edits the two constants in this file.
 
 /// The format that this version reads and writes.
-pub const FORMAT: u8 = 19;
+pub const FORMAT: u8 = 20;
 
 /// Each earlier format, with the last version that reads it. Version 0.1.0 had a number for each
 /// kind of file, and its row covers them all.
@@ -19,6 +19,7 @@ const EARLIER_FORMATS: &[(u8, &str)] = &[
     (16, "0.2.0-dev (commit e59ebea4)"),
     (17, "0.2.0-dev (commit 31d6a1d8)"),
     (18, "0.2.0-dev (commit bf71e4be)"),
+    (19, "0.2.0-dev (commit 91550b43)"),
 ];
 
 /// Returns the last version that reads an earlier format, such as `0.1.0 (commit 1f610ae7)`.

@@ -29,10 +29,11 @@ use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
-use crate::commands::resolve;
+use crate::commands::{resolve, written_keys};
 use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
 use crate::shard::Rejection;
 use crate::state::State;
+use crate::state::load::later_writes;
 use crate::state::pubsub::Subscriber;
 use crate::state::tables::sessions::{RequestResult, result_of};
 use crate::state::tables::suspended_clients::has_suspended_scripts;
@@ -306,6 +307,10 @@ impl Executor<'_> {
         }
         if outcome.is_err() && self.state.budget().is_exceeded() {
             return Err(AbortReason::OutOfMemory);
+        }
+        if !is_read && later_writes::is_recording(self.state) {
+            let mut writes = written_keys(spec, argv, self.state.stamp.wall_ms());
+            later_writes::record(self.state, db, &mut writes).or(Err(AbortReason::OutOfMemory))?;
         }
         let outcome = outcome.unwrap_or_else(|error| Blocking::Done(Reply::Error(error)));
         report_command(

@@ -7,7 +7,7 @@ use crate::entry::Principal;
 use crate::spec::local_commands::ACL_SETUSER;
 use crate::state::load::deadlines::PostponedDeadlines;
 use crate::state::load::keys::KeyLoader;
-use crate::state::load::{self, LoadPhase, LoadRoom};
+use crate::state::load::{self, LoadOption, LoadPhase, LoadRoom};
 use crate::state::tables::load::{Load, current_load};
 use crate::state::users::{check_permission, needs_acl_check};
 use crate::state::{Replicated, State};
@@ -21,8 +21,8 @@ const OTHER_LOAD: ReplyError = ReplyError::from_static(
      end it with LOAD ABORT",
 );
 const NOT_LOADING: ReplyError = ReplyError::from_static(
-    "NOLOAD this connection is not running a load, or another client has ended it with LOAD ABORT, \
-     a flush or SWAPDB; the command was not applied. Start again",
+    "NOLOAD this connection is not running a load, or it was ended by LOAD ABORT, a flush, SWAPDB or \
+     too many writes during an undo; the command was not applied. Start again",
 );
 const POSTPONED_FIELDS: ReplyError = ReplyError::from_static(
     "TRYAGAIN the field TTLs of this hash are still being imported; the command was not applied. \
@@ -48,7 +48,7 @@ pub(crate) fn for_administrator<'a>(view: &View<'a>) -> Result<&'a Replicated> {
 ///
 /// # Errors
 /// The user is not an administrator, or an earlier load has not ended.
-pub(crate) fn begin(tx: &mut Txn<'_>, postpones_expiry: bool) -> Result<()> {
+pub(crate) fn begin(tx: &mut Txn<'_>, option: Option<LoadOption>) -> Result<()> {
     let state = for_administrator(&tx.view())?;
     if let Some(LoadPhase::Running(owner)) = state.load_phase()
         && state.gateways.get(owner.node).is_some_and(|it| it.unreachable_since.is_some())
@@ -59,7 +59,7 @@ pub(crate) fn begin(tx: &mut Txn<'_>, postpones_expiry: bool) -> Result<()> {
     if earlier.is_some_and(|it| it.phase != LoadPhase::Interrupted || it.postponed_from.is_some()) {
         return Err(OTHER_LOAD);
     }
-    load::begin(tx.state, tx.caller, postpones_expiry);
+    load::begin(tx.state, tx.caller, option);
     Ok(())
 }
 

@@ -58,6 +58,70 @@ fn merge_keeps_equal_list_elements() {
 }
 
 #[test]
+fn undo_does_not_revert_a_write_during_its_load() {
+    let (string, list, hash) = ("\0\x01a", "\x01\x01\x01a", "\x04\x01\x01a\x01b");
+    for (lines, mode, value, query, expected) in [
+        ("GET k", LoadMode::Keep, string, "EXISTS k", 1),
+        ("DEL other", LoadMode::Keep, string, "EXISTS k", 1),
+        ("DEL k", LoadMode::Keep, string, "EXISTS k", 0),
+        ("GETDEL k", LoadMode::Keep, string, "EXISTS k", 0),
+        ("SET k new PX 1", LoadMode::Keep, string, "EXISTS k", 0),
+        ("EVAL return(redis.call('DEL',KEYS[1])) 1 k", LoadMode::Keep, string, "EXISTS k", 0),
+        ("HDEL k a", LoadMode::Compare, hash, "EXISTS k", 0),
+        ("RPOP k", LoadMode::Merge, list, "LLEN k", 1),
+        ("RPUSH k b; EXPIRE k 0", LoadMode::Merge, list, "LLEN k", 0),
+        ("UNLINK k; RPUSH k b", LoadMode::Merge, list, "LLEN k", 1),
+    ] {
+        let mut cluster = TwoGateways::new();
+        cluster.send(remote(1), "LOAD BEGIN UNDO");
+        lines.split("; ").for_each(|line| drop(cluster.query(line)));
+        cluster.advance(5);
+        cluster.send(remote(1), &format!("LOAD KEYS 0 {}", record_with(mode, "k", value)));
+        cluster.send(remote(1), "LOAD END");
+        assert!(cluster.query(query).ends_with(&expected.to_string()), "{lines}");
+        cluster.query("DEL k");
+        assert_eq!(cluster.world.machine.used_bytes(), 0, "the record is gone after {lines}");
+    }
+}
+
+#[test]
+fn read_in_a_transaction_does_not_affect_the_record_of_an_undo() {
+    let mut cluster = TwoGateways::new();
+    cluster.send(remote(1), "LOAD BEGIN UNDO");
+    // The harness compares the replica that runs the read with one that skips it.
+    assert!(cluster.exec(local(1), &[], &["SET a 1", "GET a", "SET b 2"]).contains("Ok"));
+}
+
+#[test]
+fn deletion_interrupts_an_undo_that_has_no_room_to_record_it() {
+    let many: Vec<_> = (0..150_000).map(|it| it.to_string()).collect();
+    for (stored_bytes, keys) in [(0, many.join(" ")), (10 << 20, "key".to_owned())] {
+        let mut cluster = TwoGateways::new();
+        cluster.query(&format!("SETRANGE large {stored_bytes} x"));
+        cluster.send(remote(1), "LOAD BEGIN UNDO");
+        cluster.set_capacity(1 << 20);
+        assert!(cluster.query(&format!("DEL {keys}")).ends_with('0'), "{stored_bytes}");
+        assert_eq!(cluster.world.machine.load_phase(), Some(LoadPhase::Interrupted));
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn long_stalled_undo_does_not_fill_the_memory() {
+    let mut cluster = TwoGateways::new();
+    cluster.set_capacity(1 << 20);
+    cluster.send(local(1), "LOAD BEGIN UNDO");
+    let mut batches = 0..20;
+    while cluster.world.machine.load_phase() != Some(LoadPhase::Interrupted) {
+        let batch = batches.next().expect("the record has a limit");
+        let keys: Vec<_> = (0..40_000).map(|it| format!("{batch}:{it}")).collect();
+        assert!(cluster.query(&format!("DEL {}", keys.join(" "))).ends_with('0'));
+    }
+    assert!(batches.start > 3, "the record is full after {} batches", batches.start);
+    assert!(cluster.world.machine.used_bytes() < 100);
+}
+
+#[test]
 fn full_node_accepts_a_value_that_needs_no_more_memory() {
     let mut cluster = TwoGateways::new();
     let load = format!("LOAD KEYS EVICT {}", record("key", "\0\x03old"));

@@ -316,9 +316,12 @@ proptest! {
 
     /// The state does not depend on whether a replica builds the replies.
     #[test]
-    fn same_log_produces_same_state(steps in steps(12)) {
+    fn same_log_produces_same_state(steps in steps(12), is_undo_running in any::<bool>()) {
         let (mut one, mut other) = (World::new(), World::new());
         other.muted = true;
+        for world in [&mut one, &mut other].into_iter().filter(|_| is_undo_running) {
+            world.run(0, &[split_args("LOAD BEGIN UNDO")]);
+        }
         for step in &steps {
             apply_step(&mut one, step);
             let silent = apply_step(&mut other, step);

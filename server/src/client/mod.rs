@@ -268,10 +268,10 @@ impl Client {
     }
 
     /// Frees the buffers of an idle connection, and closes the connection once it has been idle for
-    /// `timeout`. Should be called about once a second.
+    /// `timeout`, unless it is a subscriber or has sent LOAD BEGIN. Call this about once a second.
     pub(crate) fn check_idle(&self, now: Duration, timeout: Option<Duration>) {
         let mut replies = self.replies.borrow_mut();
-        replies.check_idle(now, timeout.filter(|_| !self.is_subscriber()));
+        replies.check_idle(now, timeout.filter(|_| !self.is_subscriber() && !self.may_run_load()));
         if self.is_dumping() {
             replies.abandon_if_idle(now, dump::IDLE_MAX);
         }

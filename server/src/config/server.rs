@@ -81,8 +81,8 @@ pub(super) const NETWORK: &[Directive] = &[
     directive(
         "timeout",
         SECONDS,
-        "seconds after which an idle connection is closed. Blocked clients and subscribers are \
-         exempt. 0 disables the timeout",
+        "seconds after which an idle connection is closed. Blocked clients, subscribers and \
+         the tools that load data are exempt. 0 disables the timeout",
         Effect::Runtime(Seconds(|c| &c.timeout, |c| &mut c.timeout)),
     ),
     directive(

@@ -343,11 +343,7 @@ impl ReplaySource for History<'_> {
     }
 
     fn entries_after(&self, index: u64) -> Stream<'_, LogEntry> {
-        Box::new(self.reader.records_after(index).filter_map(move |record| match record {
-            Ok(LogRecord::Entry(entry)) if entry.index > index => Some(Ok(entry)),
-            Ok(_) => None,
-            Err(error) => Some(Err(error)),
-        }))
+        Box::new(self.reader.entries_after(index))
     }
 }
 

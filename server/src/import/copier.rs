@@ -77,6 +77,8 @@ pub struct CopyOptions {
     pub when_full: WhenFull,
     /// Whether commands follow the keys. No key then expires before the load has ended.
     pub has_commands: bool,
+    /// Whether the target keeps the load from bringing back the keys that clients write meanwhile.
+    pub is_undo: bool,
     /// Collects the users of a backup, or `None` if they are not restored.
     pub users: Option<BackupUsers>,
     /// Whether the settings of a backup replace those of the target.
@@ -272,9 +274,9 @@ impl Copier {
         is_unchanged.then_some(()).ok_or(ImportError::SlotsMoving)
     }
 
-    /// Undoes [`Self::hold_slots`], so that the shard does not warn of an interrupted load.
-    pub async fn release_slots(&mut self) {
-        if std::mem::take(&mut self.holds_slots) {
+    /// Ends a load that has written nothing, so that the target does not warn of an interrupted one.
+    pub async fn cancel(&mut self) {
+        if std::mem::take(&mut self.holds_slots) | std::mem::take(&mut self.stats.has_started) {
             drop(self.query(&[b"LOAD", b"END"]).await); // the load also ends with the connection
         }
     }
@@ -309,8 +311,11 @@ impl Copier {
     }
 
     async fn begin_load(&mut self) -> Result<(), ImportError> {
-        let begin: [&[u8]; 3] = [b"LOAD", b"BEGIN", b"POSTPONE"];
-        let begin = &begin[..2 + usize::from(self.options.has_commands)];
+        let begin: &[&[u8]] = match self.options {
+            CopyOptions { has_commands: true, .. } => &[b"LOAD", b"BEGIN", b"POSTPONE"],
+            CopyOptions { is_undo: true, .. } => &[b"LOAD", b"BEGIN", b"UNDO"],
+            _ => &[b"LOAD", b"BEGIN"],
+        };
         let (started, mut attempts) = (Instant::now(), 0);
         while let Err(error) = self.query_ok(begin).await {
             if error.code() != Some(Code::TryAgain) || attempts == BEGIN_ATTEMPTS_MAX {

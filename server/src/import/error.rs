@@ -96,7 +96,7 @@ pub enum ImportError {
         "slots are moving between the shards. Wait until `steadfast shard status` shows no move"
     )]
     SlotsMoving,
-    #[error("another client has ended the load with LOAD ABORT, a flush or SWAPDB")]
+    #[error("the load was ended by LOAD ABORT, a flush, SWAPDB or too many writes during an undo")]
     Aborted,
 }
 

@@ -3,17 +3,19 @@
 //!
 //! The requests are not replayed, because that would need a second state, and a deletion of a
 //! missing key would leave no trace. Every logged write counts, for the keys that its table entry
-//! declares.
+//! declares. The target itself records the writes during the load (`core/src/state/load`).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use steadfast_core::base::stamp::Stamp;
-use steadfast_core::commands::{expires_at_once, resolve};
+use steadfast_core::commands::{resolve, written_keys};
 use steadfast_core::entry::{self, BatchPart, Call, Op, Proposal, Request, RequestBody};
 use steadfast_core::machine::control::Control;
-use steadfast_core::spec::{Categories, Flags, KeyAccess, KeyFlags, Keys};
-use steadfast_replication::types::DatabaseSet;
+use steadfast_core::spec::{Categories, Flags, KeyFlags};
+use steadfast_core::state::load::LaterWrite;
+use steadfast_replication::storage::StoreError;
+use steadfast_replication::types::{DatabaseSet, LogEntry};
 
 use super::key_id::KeyId;
 use crate::history::{History, PastState, ReplaySource, has_flush_command};
@@ -34,18 +36,6 @@ pub(super) fn encode_notes(flush_index: u64, notes: &[Note]) -> Vec<u8> {
     flush_index.to_be_bytes().into_iter().chain(notes).collect()
 }
 
-/// The strongest effect of the later writes on a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum LaterWrite {
-    /// A command has deleted the whole key.
-    Deleted,
-    /// A command has overwritten the key, or deleted it under a condition. The log does not show
-    /// whether it has failed, or has used the old value.
-    MaybeDeleted,
-    /// Any other write has named the key.
-    Named,
-}
-
 /// What the log says about the keys that clients have used since a flush.
 #[derive(Debug, Default)]
 pub struct LaterWrites {
@@ -56,53 +46,61 @@ pub struct LaterWrites {
     restored: BTreeSet<KeyId>,
     first_missing: Option<u64>,
     last_index: u64,
+    flush_index: u64,
+    gateways: BTreeMap<u64, BatchReader>,
+    /// The databases that were flushed or swapped since the last load began. The notes of that load
+    /// lag behind its keys, and may name collections that are gone.
+    emptied: DatabaseSet,
 }
 
 impl LaterWrites {
     /// Reads the requests after the flush that follows `past`, as far as the history has them.
     pub fn read(history: &History<'_>, past: &PastState) -> Self {
-        let gateways = past.machine.gateways();
-        let mut gateways: BTreeMap<_, _> = gateways
-            .states()
-            .map(|(node, it)| {
-                (node, BatchReader { last: (it.incarnation, it.last_applied), parts: None })
-            })
-            .collect();
-        let flush_index = past.position.index + 1;
-        let mut reader = RequestReader { flush_index, ..RequestReader::default() };
-        let mut is_after_flush = false;
-        for (index, logged) in (flush_index..).zip(history.entries_after(past.position.index)) {
-            if !logged.as_ref().is_ok_and(|it| it.index == index) {
-                reader.writes.first_missing.get_or_insert(index);
+        let gateways = past.machine.gateways().states().map(|(node, it)| {
+            (node, BatchReader { last: (it.incarnation, it.last_applied), parts: None })
+        });
+        let (last_index, gateways) = (past.position.index, gateways.collect());
+        let mut writes =
+            Self { last_index, flush_index: last_index + 1, gateways, ..Self::default() };
+        writes.read_more(&mut history.entries_after(last_index));
+        writes
+    }
+
+    /// Continues with the entries after [`Self::last_index`]. An undo must do this once it has begun
+    /// its load, because the target records only the writes from then on.
+    pub fn read_more(&mut self, entries: &mut dyn Iterator<Item = Result<LogEntry, StoreError>>) {
+        for logged in entries {
+            if !logged.as_ref().is_ok_and(|it| it.index == self.last_index + 1) {
+                self.first_missing.get_or_insert(self.last_index + 1);
             }
             let Ok(logged) = logged else { break };
-            reader.writes.last_index = logged.index;
-            let Ok((stamp, ops)) = entry::decode_entry(logged.state_machine_payload()) else {
-                continue;
-            };
-            for op in ops {
-                let Ok(Op::Proposal(proposal)) = op else { continue };
-                let later = gateways.entry(proposal.node).or_default().add(&proposal);
-                // The past state has the sequence numbers of the flush's whole entry.
-                let is_flush_entry = logged.index == flush_index;
-                let whole = is_flush_entry && proposal.part == BatchPart::Whole;
-                let batch = later.as_deref().or_else(|| whole.then_some(proposal.bytes));
-                for request in batch.map(entry::decode_whole_batch).into_iter().flatten().flatten()
-                {
-                    reader.add_request(&request, stamp);
-                    if is_flush_entry && has_flush_command(&request) {
-                        reader.writes.written.clear();
-                        is_after_flush = true;
-                    }
+            self.last_index = logged.index;
+            self.add_entry(logged.state_machine_payload());
+        }
+        self.sort();
+        self.written.shrink_to_fit();
+    }
+
+    fn add_entry(&mut self, payload: &[u8]) {
+        let Ok((stamp, ops)) = entry::decode_entry(payload) else { return };
+        let (is_flush_entry, mut has_flush) = (self.last_index == self.flush_index, false);
+        for op in ops {
+            let Ok(Op::Proposal(proposal)) = op else { continue };
+            let later = self.gateways.entry(proposal.node).or_default().add(&proposal);
+            // The past state has the sequence numbers of the flush's whole entry.
+            let whole = is_flush_entry && proposal.part == BatchPart::Whole;
+            let batch = later.as_deref().or_else(|| whole.then_some(proposal.bytes));
+            for request in batch.map(entry::decode_whole_batch).into_iter().flatten().flatten() {
+                self.add_request(&request, stamp);
+                if is_flush_entry && has_flush_command(&request) {
+                    self.written.clear();
+                    has_flush = true;
                 }
             }
-            if !std::mem::replace(&mut is_after_flush, true) {
-                reader.writes.written.clear(); // a script has flushed, somewhere in this entry
-            }
         }
-        reader.writes.sort();
-        reader.writes.written.shrink_to_fit();
-        reader.writes
+        if is_flush_entry && !has_flush {
+            self.written.clear(); // a script has flushed, somewhere in this entry
+        }
     }
 
     fn sort(&mut self) {
@@ -148,22 +146,8 @@ impl LaterWrites {
     }
 }
 
-/// Returns whether an undo of the flush in entry `flush_index` has restored a collection in the
-/// entry with this payload. A `LOAD NOTE` is too small to be split across entries.
-pub fn has_restored_collection(payload: &[u8], flush_index: u64) -> bool {
-    let Ok((stamp, ops)) = entry::decode_entry(payload) else { return false };
-    let mut reader = RequestReader { flush_index, ..RequestReader::default() };
-    for op in ops {
-        if let Ok(Op::Proposal(Proposal { part: BatchPart::Whole, bytes, .. })) = op {
-            let requests = entry::decode_whole_batch(bytes).into_iter().flatten();
-            requests.for_each(|request| reader.add_request(&request, stamp));
-        }
-    }
-    !reader.writes.restored.is_empty()
-}
-
 /// Turns the proposals of one gateway into batches.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct BatchReader {
     /// The incarnation and the sequence number of the last proposal.
     last: (u64, u64),
@@ -199,20 +183,11 @@ impl BatchReader {
     }
 }
 
-#[derive(Default)]
-struct RequestReader {
-    writes: LaterWrites,
-    flush_index: u64,
-    /// The databases that were flushed or swapped since the last load began. The notes of that load
-    /// lag behind its keys, and may name collections that are gone.
-    emptied: DatabaseSet,
-}
-
 fn is_in(key: KeyId, databases: DatabaseSet) -> bool {
     databases.intersects(DatabaseSet::from_iter([key.db()]))
 }
 
-impl RequestReader {
+impl LaterWrites {
     fn add_request(&mut self, request: &Request<'_>, stamp: Stamp) {
         match &request.body {
             _ if stamp.time > request.latest => {}
@@ -224,7 +199,7 @@ impl RequestReader {
             RequestBody::Unblock { .. } | RequestBody::Control(_) => {
                 if let Some(Control::Evict(victims)) = Control::of(&request.body) {
                     for (key, _) in victims.keys() {
-                        self.writes.restored.remove(&KeyId::new(victims.db.into(), key));
+                        self.restored.remove(&KeyId::new(victims.db.into(), key));
                     }
                 }
             }
@@ -234,25 +209,20 @@ impl RequestReader {
     fn add_call(&mut self, call: &Call<'_>, stamp: Stamp, is_watched: bool) {
         let argv: Vec<_> = call.arguments().collect();
         let Ok(spec) = resolve(&argv) else { return };
-        let is_conditional = is_watched || matches!(spec.keys, Keys::Fenced { .. });
-        let deletion = if is_conditional { LaterWrite::MaybeDeleted } else { LaterWrite::Deleted };
         for (at, flags) in spec.keys.with_flags(&argv).into_iter().flatten() {
-            let key = KeyId::new(call.db.into(), argv[at]);
             let pops = flags.contains(KeyFlags::RW_ACCESS_DELETE)
                 && spec.categories.intersects(Categories::LIST | Categories::SORTED_SET);
             if pops || spec.flags.contains(Flags::BLOCKING) {
-                self.writes.with_consumers.insert(key);
-            }
-            if flags.contains(KeyFlags::RM) || expires_at_once(spec, &argv, stamp.wall_ms()) {
-                self.writes.add(key, deletion);
-            } else if flags.contains(KeyFlags::OW) {
-                self.writes.add(key, LaterWrite::MaybeDeleted);
-            } else if flags.access().contains(KeyAccess::WRITE) {
-                self.writes.add(key, LaterWrite::Named);
+                self.with_consumers.insert(KeyId::new(call.db.into(), argv[at]));
             }
         }
+        // The log does not show whether a transaction with WATCH has run.
+        let strongest = if is_watched { LaterWrite::MaybeDeleted } else { LaterWrite::Deleted };
+        for (key, write) in written_keys(spec, &argv, stamp.wall_ms()) {
+            self.add(KeyId::new(call.db.into(), key), write.max(strongest));
+        }
         match spec.name {
-            "RPUSH" => drop(self.writes.growing_right.insert(KeyId::new(call.db.into(), argv[1]))),
+            "RPUSH" => drop(self.growing_right.insert(KeyId::new(call.db.into(), argv[1]))),
             "LOAD|NOTE" => self.add_notes(argv[2]),
             "LOAD|BEGIN" => self.emptied = DatabaseSet::default(),
             "FLUSHALL" | "LOAD|FLUSH" | "SWAPDB" => self.forget_restored(DatabaseSet::ALL),
@@ -265,15 +235,15 @@ impl RequestReader {
         let notes = encoded.strip_prefix(&self.flush_index.to_be_bytes()).unwrap_or_default();
         for &[ref id @ .., is_restored] in notes.as_chunks::<{ KeyId::BYTES + 1 }>().0 {
             if is_restored == 0 {
-                self.writes.restored.remove(&KeyId(*id));
+                self.restored.remove(&KeyId(*id));
             } else if !is_in(KeyId(*id), self.emptied) {
-                self.writes.restored.insert(KeyId(*id));
+                self.restored.insert(KeyId(*id));
             }
         }
     }
 
     fn forget_restored(&mut self, databases: DatabaseSet) {
         self.emptied.add(databases);
-        self.writes.restored.retain(|key| !is_in(*key, databases));
+        self.restored.retain(|key| !is_in(*key, databases));
     }
 }

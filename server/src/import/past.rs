@@ -1,6 +1,6 @@
 //! Selects the keys of a past state that `steadfast restore --to` and `steadfast undo` write. The
 //! state is exported to an RDB file, and loaded like a backup. The node decides whether a key is
-//! missing, so an undo never overwrites a concurrent write.
+//! missing or was deleted during the load, so an undo never reverts a concurrent write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::TypeName;
 use steadfast_core::state::Replicated;
-use steadfast_core::state::load::{KeyUsage, LoadMode, large_value_digests};
+use steadfast_core::state::load::{KeyUsage, LaterWrite, LoadMode, large_value_digests};
 
 use super::ImportError;
 use super::copier::Copier;
 use super::feed::{Batches, ImportStep};
 use super::key_id::KeyId;
-use super::later_writes::{LaterWrite, LaterWrites};
+use super::later_writes::LaterWrites;
 use super::metadata::Definition;
 use super::plan::{Everything, Pass, Selection};
 use super::report::{ImportStats, LeftOut};
@@ -164,6 +164,22 @@ impl PastSource {
             digests.insert(KeyId::new(db as u64, key), digest);
         });
         Self { later, unix_ms: state.last_stamp().wall_ms(), digests }
+    }
+
+    /// Returns the writes since the flush, if this is the source of an undo.
+    pub const fn later_writes(&self) -> Option<&LaterWrites> {
+        match &self.later {
+            LaterKeys::Undo { writes, .. } => Some(writes),
+            LaterKeys::Replace | LaterKeys::Keep => None,
+        }
+    }
+
+    /// Like [`Self::later_writes`], for adding more of them.
+    pub const fn later_writes_mut(&mut self) -> Option<&mut LaterWrites> {
+        match &mut self.later {
+            LaterKeys::Undo { writes, .. } => Some(writes),
+            LaterKeys::Replace | LaterKeys::Keep => None,
+        }
     }
 }
 

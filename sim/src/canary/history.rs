@@ -56,6 +56,15 @@ pub(super) const UNDO_OVERWRITES: CanarySpec = CanarySpec::new(
 )
 .found_in("full-restore", 10)
 .alone();
+/// An undo brings back a revoked session.
+pub(super) const UNDO_MISSES_DELETION: CanarySpec = CanarySpec::new(
+    "undo-misses-deletion",
+    InjectedBug::Product(Canary::UndoMissesDeletion),
+    "undoing a flush brings back a key that was deleted while the undo ran",
+    &["undo"],
+)
+.found_in("full-restore", 10)
+.alone();
 /// An undo on a full cache loses acknowledged writes.
 pub(super) const LOAD_IGNORES_LIMIT: CanarySpec = CanarySpec::new(
     "load-ignores-limit",

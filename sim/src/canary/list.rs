@@ -537,6 +537,7 @@ pub const ALL: &[CanarySpec] = &[
     history::BACKUP_EXCESS_EVICTED,
     history::LOAD_DROPS_LAST_PART,
     history::UNDO_OVERWRITES,
+    history::UNDO_MISSES_DELETION,
     disk::INSTALL_NOT_SAVED,
     disk::RECOVERY_SKIPPED,
     disk::INCARNATION_REUSED,

@@ -5,6 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,7 +180,7 @@ impl Operator {
                     ..CopyOptions::default()
                 };
                 let maxmemory = is_smaller.then(|| source.used_bytes() / 4 * 3);
-                load(source, Box::new(Everything), options, maxmemory).await
+                load(source, Box::new(Everything), options, maxmemory, async || Ok(())).await
             })
             .await?;
         let violation = restore::check_backup(log, source, &self.state().await, &stats, is_smaller);
@@ -195,7 +196,8 @@ impl Operator {
         let large: String =
             std::iter::once("HSET register:large".to_owned()).chain(fields).collect();
         let lists = ["RPUSH merged 1 1 2", "RPUSH emptied 1", "RPUSH deleted 1"];
-        let registers = "MSET register:0 old register:1 old register:2 old register:3 old";
+        let registers =
+            "MSET register:0 old register:1 old register:2 old register:3 old register:4 old";
         write_lines(
             &mut client,
             &[registers, &large, "HSET register:jobs a 1", "HSET register:user a 1"],
@@ -222,7 +224,7 @@ impl Operator {
         if past.revision() < before_flush.revision() {
             return Err("the undo has rebuilt a state that is too old".into());
         }
-        let kept = &["register:1", "register:2", "register:3", "deleted"];
+        let kept = &["register:1", "register:2", "register:3", "register:4", "deleted"];
         let (past, before, after) = (&past, &before, &self.state_after_load());
         let (unmerged, stats) = ("register:user", &stats);
         Ok(restore::Undo { past, before, after, kept, unmerged, stats, is_repeated }.check())
@@ -243,8 +245,19 @@ impl Operator {
         );
         let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
         let undone_flush = Some(past.position.index + 1);
-        let options = CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
-        let stats = load(&past.machine, Box::new(selection), options, None).await?;
+        let options = CopyOptions {
+            existing,
+            when_full,
+            undone_flush,
+            is_undo: true,
+            ..CopyOptions::default()
+        };
+        // The history was read without this deletion, so the node must remember it.
+        let delete = async || {
+            let deleted = write_lines(&mut self.client("c3"), &["DEL register:4"]).await;
+            deleted.map_err(|it| ImportError::ConnectionLost(io::Error::other(it.to_string())))
+        };
+        let stats = load(&past.machine, Box::new(selection), options, None, delete).await?;
         Ok((past.machine, stats))
     }
 
@@ -291,12 +304,13 @@ impl Operator {
 }
 
 /// Writes a state to an RDB file, and loads the selected items as the tools do. `maxmemory`
-/// replaces that setting of the file.
+/// replaces that setting of the file. `after_start` runs before the first key is sent.
 async fn load(
     state: &StateMachine,
     selection: Box<dyn Selection>,
     options: CopyOptions,
     maxmemory: Option<u64>,
+    after_start: impl AsyncFnOnce() -> Result<(), ImportError>,
 ) -> StepResult<ImportStats> {
     let (mut file, mut steps, mut copier) = (Vec::new(), Vec::new(), connect().await?);
     write_state(state, &mut file)?;
@@ -320,6 +334,8 @@ async fn load(
         Ok(())
     })?;
     copier.begin(options).await?;
+    copier.start().await?;
+    after_start().await?;
     copier.stats.add_skipped(plan.found());
     for step in steps {
         copier.apply_step(step).await?;

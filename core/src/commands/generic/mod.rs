@@ -329,7 +329,7 @@ fn exists<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 /// Returns whether a command deletes its key by setting a deadline at or before the Unix time
 /// `now_ms`, as `EXPIRE key 0` does. The flags of the key do not show that.
-pub fn expires_at_once(spec: &CommandSpec<Handler>, argv: &[&[u8]], now_ms: u64) -> bool {
+pub(super) fn expires_at_once(spec: &CommandSpec<Handler>, argv: &[&[u8]], now_ms: u64) -> bool {
     let latest = match spec.name {
         "EXPIRE" | "PEXPIRE" => 0,
         "EXPIREAT" => now_ms / 1000,

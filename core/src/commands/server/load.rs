@@ -15,7 +15,7 @@ use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
 };
-use crate::state::load::{LoadPhase, LoadRoom, PartKind, decode_records};
+use crate::state::load::{LoadOption, LoadPhase, LoadRoom, PartKind, decode_records};
 use crate::state::settings::unknown_setting_error;
 use crate::state::tables::indexes::index_definitions;
 use crate::txn::load::{self, RunningLoad};
@@ -54,7 +54,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             categories: categories!(WRITE),
             handler: Handler::Write(begin),
             summary: "Starts a restore or an import on this connection, which then gets a push message for each evicted key.",
-            syntax: "[POSTPONE]",
+            syntax: "[POSTPONE | UNDO]",
             since: "0.1.0",
             complexity: "O(1)",
         },
@@ -150,9 +150,10 @@ fn abort(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn begin(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (_subcommand, postpones_expiry) = (args.bytes()?, args.consume("POSTPONE"));
+    let options = [("POSTPONE", LoadOption::Postpone), ("UNDO", LoadOption::Undo)];
+    let (_subcommand, option) = (args.bytes()?, args.consume_one_of(&options));
     args.end()?;
-    load::begin(tx, postpones_expiry).map(|()| Reply::Ok)
+    load::begin(tx, option).map(|()| Reply::Ok)
 }
 
 fn configure(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {

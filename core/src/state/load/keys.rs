@@ -4,7 +4,10 @@ use alloc::borrow::Cow;
 use alloc::rc::Rc;
 
 use super::deadlines::POSTPONE_MS;
-use super::{KeyHeader, KeyUsage, LoadMode, LoadOutcome, LoadRoom, PartKind, compare, merge};
+use super::{
+    KeyHeader, KeyUsage, LaterWrite, LoadMode, LoadOutcome, LoadRoom, PartKind, compare,
+    later_writes, merge,
+};
 use crate::base::budget::{EDIT_BYTES, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
@@ -34,11 +37,6 @@ pub(super) fn discard_parts(state: &mut State) {
     for name in [VALUE, CHUNKS] {
         state.keyspace.find(STAGING_DB, name).into_iter().for_each(|it| state.remove(it));
     }
-}
-
-/// Checks that the key may be created.
-fn check_missing(header: &KeyHeader<'_>) -> Step<()> {
-    (header.mode != LoadMode::CompareOnly).then_some(()).ok_or(LoadOutcome::Unmerged)
 }
 
 /// Stores the records of one command. If the request's budget is exceeded, the outcomes mean
@@ -136,6 +134,16 @@ impl<'a> KeyLoader<'a> {
         (self.deadline(header) > self.state.stamp.time.0).then_some(()).ok_or(LoadOutcome::Expired)
     }
 
+    /// Checks that the key may be created or merged, given what clients have written during an undo.
+    fn check_later_writes(&self, header: &KeyHeader<'_>) -> Step<()> {
+        match (later_writes::of_key(self.state, self.db, header.key), header.mode) {
+            (Some(LaterWrite::Deleted), _) | (Some(_), LoadMode::Keep) => Err(LoadOutcome::Kept),
+            (_, LoadMode::CompareOnly) => Err(LoadOutcome::Unmerged),
+            (None, _) | (Some(LaterWrite::Named), LoadMode::Merge) => Ok(()),
+            (Some(_), _) => Err(LoadOutcome::Unmerged),
+        }
+    }
+
     /// Checks what can be decided without the loaded value.
     fn admit(&self, header: &KeyHeader<'_>) -> Step<()> {
         self.check_deadline(header)?;
@@ -143,7 +151,7 @@ impl<'a> KeyLoader<'a> {
             return Ok(());
         }
         let Some((_, ItemRef { record, .. })) = self.existing(header.key) else {
-            return check_missing(header);
+            return self.check_later_writes(header);
         };
         self.state.work().add_bytes(record.value.flat_bytes().len());
         if (record.expires_at, compare::digest(record.value))
@@ -158,7 +166,7 @@ impl<'a> KeyLoader<'a> {
     /// with, if any.
     fn check_existing(&self, header: &KeyHeader<'_>, value: &Value) -> Step<Option<Value>> {
         let Some((_, ItemRef { record, .. })) = self.existing(header.key) else {
-            return check_missing(header).map(|()| None);
+            return self.check_later_writes(header).map(|()| None);
         };
         let (work, has_same_ttl) = (self.state.work(), record.expires_at == self.deadline(header));
         // The time that a stored hash remembers differs between replicas.
@@ -171,6 +179,7 @@ impl<'a> KeyLoader<'a> {
             match header.mode {
                 _ if is_injected(Canary::UndoOverwrites) => Ok(None),
                 LoadMode::Merge => {
+                    self.check_later_writes(header)?;
                     merge::check(value, existing, self.state).map(|()| Some(existing.clone()))
                 }
                 _ if has_same_ttl && compare::is_equal(value, existing, work) => {

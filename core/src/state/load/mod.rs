@@ -4,7 +4,8 @@
 //! `record`s, and `keys` stores those that fit. A large value arrives in parts and grows in a
 //! database that no client can select, so its key appears only when the value is whole. `compare`
 //! finds the keys that need no change, and `merge` combines a collection with one that was created
-//! after a flush. The connection is told of every eviction (`machine/eviction.rs`).
+//! after a flush. During an undo, `later_writes` records what clients write. The connection is told
+//! of every eviction (`machine/eviction.rs`).
 //!
 //! When the connection ends the load or is lost, the partial value is deleted, and `deadlines` gives
 //! the keys their true expiry times. `estimate` tells a tool in advance how much memory it needs.
@@ -13,12 +14,14 @@ mod compare;
 pub(crate) mod deadlines;
 mod estimate;
 pub(crate) mod keys;
+pub(crate) mod later_writes;
 mod merge;
 mod record;
 
 pub use compare::large_value_digests;
 pub use deadlines::POSTPONE_MS;
 pub use estimate::SizeEstimator;
+pub use later_writes::LaterWrite;
 pub use record::{KeyHeader, LoadMode, LoadOutcome, LoadRoom, PartKind, RecordBatch};
 
 pub(crate) use record::decode_records;
@@ -31,11 +34,22 @@ use super::pubsub::Subscriber;
 use super::tables::feeds::{feed_load_marker, has_feeds};
 use super::tables::load::{Load, current_load, put_load, retain_excess};
 
-/// Starts a load. If `postpones_expiry` is set, no loaded key expires before the load has ended.
-pub(crate) fn begin(state: &mut State, owner: Subscriber, postpones_expiry: bool) {
+/// The option of `LOAD BEGIN`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LoadOption {
+    /// No loaded key expires before the load has ended.
+    Postpone,
+    /// The keys that clients write during the load are not brought back.
+    Undo,
+}
+
+/// Starts a load.
+pub(crate) fn begin(state: &mut State, owner: Subscriber, option: Option<LoadOption>) {
+    let postpones_expiry = option == Some(LoadOption::Postpone);
     let load = Load {
         phase: LoadPhase::Running(owner),
         had_feeds: has_feeds(state),
+        is_undo: option == Some(LoadOption::Undo),
         next_part: 0,
         started_at: state.stamp.time.0,
         databases: if postpones_expiry { u64::MAX } else { 0 }, // commands can write anywhere
@@ -50,6 +64,7 @@ pub(crate) fn end(state: &mut State, phase: LoadPhase) {
     let Some(load) = current_load(state) else { return };
     if matches!(load.phase, LoadPhase::Running(_)) {
         keys::discard_parts(state);
+        later_writes::discard(state);
         // Just below the limit, the leader would evict for the entry in the feeds, or ahead of the
         // tool's last requests. The tool could no longer report that.
         let free = state.memory_limit().and_then(|limit| limit.checked_sub(state.used_bytes()));

@@ -28,6 +28,8 @@ pub(crate) struct Load {
     pub(crate) phase: LoadPhase,
     /// Whether a feed existed when the load began.
     pub(in crate::state) had_feeds: bool,
+    /// Whether the writes of clients are recorded (`state/load/later_writes.rs`).
+    pub(in crate::state) is_undo: bool,
     /// The number of the part that continues the partial value, or 0 if there is no such value.
     pub(in crate::state) next_part: u64,
     /// The log time at which the load began.
@@ -69,6 +71,7 @@ pub(crate) fn current_load(state: &Replicated) -> Option<Load> {
     Some(Load {
         phase,
         had_feeds: fields.number()? == 1,
+        is_undo: fields.number()? == 1,
         next_part: fields.number()?,
         started_at: fields.number()?,
         databases: fields.number()?,
@@ -94,7 +97,8 @@ pub(in crate::state) fn put_load(state: &mut State, load: &Load) {
         LoadPhase::Ending => fields.number(1),
         LoadPhase::Interrupted => fields.number(2),
     };
-    fields.number(load.had_feeds.into()).number(load.next_part).number(load.started_at);
+    fields.number(load.had_feeds.into()).number(load.is_undo.into());
+    fields.number(load.next_part).number(load.started_at);
     fields.number(load.databases).number(load.postponed_from.unwrap_or(NEVER));
     if let Some(hash) = &load.unfinished_hash {
         fields.number(hash.db as u64).bytes(&hash.key).number(hash.postponed_from);

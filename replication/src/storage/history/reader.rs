@@ -18,6 +18,7 @@ use crate::storage::format::names::{
     from_archive_name, from_history_name, segment_name, segment_of, snapshot_of,
 };
 use crate::storage::read::file::{OpenFile, check_formats, list, read_provenance};
+use crate::types::LogEntry;
 
 /// A snapshot in a data directory or an archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -172,6 +173,15 @@ impl<'a> HistoryReader<'a> {
     pub fn records_after(&self, index: u64) -> impl Iterator<Item = Result<LogRecord, StoreError>> {
         let segments = &self.segments[self.position_of(index)..];
         RecordStream::new(self.disk, self.storage_id, segments, self.meta.as_ref())
+    }
+
+    /// Streams the committed entries after `index`. Damaged and missing entries are skipped.
+    pub fn entries_after(&self, index: u64) -> impl Iterator<Item = Result<LogEntry, StoreError>> {
+        self.records_after(index).filter_map(move |record| match record {
+            Ok(LogRecord::Entry(entry)) if entry.index > index => Some(Ok(entry)),
+            Ok(_) => None,
+            Err(error) => Some(Err(error)),
+        })
     }
 
     /// Returns the number of the first segment that is needed for the entries from `index` on.

@@ -541,6 +541,22 @@ fn undo_warns_if_its_history_ends_early() {
 }
 
 #[test]
+fn undo_keeps_a_deletion_between_its_replay_and_its_load() {
+    let site = Site::new(&[]);
+    site.run("MSET session:1 a session:2 b; FLUSHALL");
+    let mut other_tool = site.node.client();
+    query(&mut other_tool, "LOAD BEGIN");
+    let undo = spawn(&site.node, UNDO, site.dir.path());
+    wait_for("the undo waits for the other load", || {
+        site.run("INFO errorstats").contains("TRYAGAIN").then_some(())
+    });
+    site.run("DEL session:1");
+    query(&mut other_tool, "LOAD END");
+    let output = undo.wait_with_output().expect("the tool ends");
+    assert_eq!(site.run("KEYS *"), "[session:2]", "{output:?}");
+}
+
+#[test]
 fn undos_at_the_same_time_restore_a_queue_once() {
     let site = Site::new(&[]);
     site.fill("RPUSH jobs", 1000);

@@ -15,6 +15,7 @@ use steadfast_replication::storage::{
 };
 use steadfast_server::config::Config;
 use steadfast_server::history::{History, HistoryError, PastState, Point, cluster_id};
+use steadfast_server::import::later_writes::LaterWrites;
 use steadfast_server::os::{
     FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir, temporary_dir_on_disk,
 };
@@ -111,7 +112,7 @@ impl DirArgs {
 }
 
 /// Returns whether a node is running in `path`.
-pub(super) fn is_running(path: &Path) -> bool {
+pub(crate) fn is_running(path: &Path) -> bool {
     // An archiver locks its archive in the same way.
     is_data_directory(path)
         && File::open(path.join(LOCK_FILE))
@@ -198,28 +199,33 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
     Ok(result)
 }
 
-/// Returns whether `is_found` accepts the payload of an entry after `index`, if a node is running on
-/// the directory.
-pub(crate) fn has_entry_after(
+/// Adds the newest entries of the node that is running on the directory to `writes`, at least up to
+/// entry `until`. Does nothing if no node is running there.
+///
+/// # Errors
+/// The directory cannot be read, or its node lags behind.
+pub(crate) fn read_newest_writes(
     dir: &DirArgs,
-    index: u64,
-    is_found: impl Fn(&[u8]) -> bool,
-) -> Result<bool, HistoryError> {
+    writes: &mut LaterWrites,
+    until: u64,
+) -> Result<(), HistoryError> {
     if !is_running(&dir.path()) {
-        return Ok(false);
+        return Ok(());
     }
-    let disk = dir.open()?;
-    wait_for_commit(&disk)?;
-    let Some(reader) = HistoryReader::open(&disk)? else { return Ok(false) };
-    for record in reader.records_after(index) {
-        if let LogRecord::Entry(entry) = record?
-            && entry.index > index
-            && is_found(entry.state_machine_payload())
-        {
-            return Ok(true);
+    let (disk, started) = (dir.open()?, Instant::now());
+    while wait_for_commit(&disk)? < until {
+        if started.elapsed() > COMMIT_TIMEOUT {
+            return Err(HistoryError::Stopped(format!(
+                "the node of --dir lags behind the target, which is at entry {until}. Try again, or \
+                 use the directory of another node"
+            )));
         }
+        std::thread::sleep(COMMIT_POLL_INTERVAL);
     }
-    Ok(false)
+    if let Some(reader) = HistoryReader::open(&disk)? {
+        writes.read_more(&mut reader.entries_after(writes.last_index()));
+    }
+    Ok(())
 }
 
 /// Returns how much of the tool's heap is in its temporary file.

@@ -101,11 +101,6 @@ pub(super) enum TransferError {
     )]
     OtherCluster,
     #[error(
-        "another undo of this flush has run meanwhile. This one has restored nothing. If keys are \
-         still missing, run it again"
-    )]
-    OtherUndo,
-    #[error(
         "entry {0} is from before the first write, so there are no keys. Nothing was changed. A \
          time ago needs a unit, as in `--to 10m`"
     )]

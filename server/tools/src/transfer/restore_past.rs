@@ -15,7 +15,7 @@ use steadfast_replication::ports::Clock;
 use steadfast_server::history::{Point, Position};
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
-use steadfast_server::import::later_writes::{LaterWrites, has_restored_collection};
+use steadfast_server::import::later_writes::LaterWrites;
 use steadfast_server::import::past::{
     KeyFilter, LaterKeys, PastKeys, PastSelection, PastSource, dry_run,
 };
@@ -46,17 +46,6 @@ struct Origin {
     flushed_databases: Option<Vec<usize>>,
     source: Arc<PastSource>,
     dir: DirArgs,
-    /// For an undo, the last entry in which it has looked for later writes.
-    last_read_index: Option<u64>,
-}
-
-impl Origin {
-    /// Returns whether another undo of the same flush has run since the history was read.
-    fn is_undone_since(&self) -> Result<bool, TransferError> {
-        let Some(index) = self.last_read_index else { return Ok(false) };
-        let is_found = |payload: &[u8]| has_restored_collection(payload, self.position.index + 1);
-        Ok(past::has_entry_after(&self.dir, index, is_found)?)
-    }
 }
 
 const fn is_flush(point: Point) -> bool {
@@ -72,7 +61,7 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     // After a flush, the wrong target may be empty too.
     let must_be_own = !args.other_cluster && (is_flush(point) || !is_empty);
     check_dirs(args, &ids, must_be_own)?;
-    let (origins, inputs) = read_all(args, point, &ids)?;
+    let (mut origins, inputs) = read_all(args, point, &ids)?;
     let parts = Part::assign(&inputs, &mut targets, args.empty_first)?;
     // The cluster of an archive in a bucket is known only now.
     let is_foreign = origins.iter().all(|origin| !ids.contains(&origin.cluster_id));
@@ -100,29 +89,43 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
         }
         false => {}
     }
-    let mut steps = Vec::new();
-    for part in parts {
-        let (origin, target) = (&origins[part.input], &targets[part.target]);
-        let (source, now_ms) = (Arc::clone(&origin.source), SystemClock.wall_ms());
-        let selection = PastSelection::new(filter.clone(), source, &target.status, now_ms);
-        let plan = part.plan(&inputs, Box::new(selection), Some(&target.status))?;
-        plan.check_databases(&target.status).map_err(files::unchanged)?;
-        let undone_flush = (args.is_undo() && !is_foreign).then_some(origin.position.index + 1);
-        if undone_flush.is_some() && plan.bytes() > 0 {
-            warn_of_unknown_writes(origin, target);
+    let is_undo = args.is_undo() && !is_foreign;
+    let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
+    let options = || CopyOptions { existing, when_full, is_undo, ..CopyOptions::default() };
+    // The plan of an undo depends on all writes up to the start of its load.
+    let mut undo = None;
+    if is_undo && !args.dry_run {
+        undo = Some(Load::begin(&targets, options()).await?);
+    }
+    let steps = async {
+        if let Some(load) = &mut undo {
+            start_undo(load, &mut origins).await?;
         }
-        steps.push((part, plan, undone_flush));
+        let plan = |part| plan_part(part, &origins, &inputs, &targets, &filter, is_undo);
+        parts.into_iter().map(plan).collect::<Result<Vec<_>, _>>()
+    };
+    let steps = steps.await;
+    if let (Err(_), Some(load)) = (&steps, &mut undo) {
+        load.cancel().await;
+    }
+    let steps = steps?;
+    for index in origins.iter().filter_map(|it| it.source.later_writes()?.first_missing()) {
+        print_notice(format!(
+            "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
+             gap come back, and so do the jobs that an undo restored during it"
+        ));
     }
     let mut spared = PastKeys::default();
     for input in inputs.iter().filter(|_| args.empty_first) {
         spared.add(input.files.clone().read(None)?, &filter, SystemClock.wall_ms()).await?;
     }
-    let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
-    let options = CopyOptions { existing, when_full, ..CopyOptions::default() };
-    let mut load = Load::begin(&targets, options).await?;
+    let mut load = match undo {
+        Some(load) => load,
+        None => Load::begin(&targets, options()).await?,
+    };
     let result = files::until_signal(async {
         if !args.dry_run {
-            start(&mut load, &origins).await?;
+            load.start().await?;
         }
         write_keys(args, &mut load, &inputs, steps, &filter, &spared).await
     });
@@ -132,6 +135,26 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
         stats.source_shard = input.files.shard().filter(|it| it.slots != SlotSet::all());
     }
     report(args, &stats, result, flags_to_repeat(args, point, &origins))
+}
+
+/// Returns a part with its plan, and with the index of the flush if this is an undo.
+fn plan_part(
+    part: Part,
+    origins: &[Origin],
+    inputs: &[Input],
+    targets: &[Target],
+    filter: &KeyFilter,
+    is_undo: bool,
+) -> Result<(Part, LoadPlan, Option<u64>), TransferError> {
+    let (origin, target) = (&origins[part.input], &targets[part.target]);
+    let (source, now_ms) = (Arc::clone(&origin.source), SystemClock.wall_ms());
+    let selection = PastSelection::new(filter.clone(), source, &target.status, now_ms);
+    let plan = part.plan(inputs, Box::new(selection), Some(&target.status))?;
+    plan.check_databases(&target.status).map_err(files::unchanged)?;
+    if is_undo && plan.bytes() > 0 {
+        warn_of_unknown_writes(origin, target);
+    }
+    Ok((part, plan, is_undo.then_some(origin.position.index + 1)))
 }
 
 /// Makes the checks that need no replay. `clusters` are the IDs of the targets.
@@ -205,15 +228,8 @@ fn read(dir: &DirArgs, point: Point, args: &RestoreArgs) -> Result<(Origin, Inpu
     let (past, writes) = past::load_with(dir, point, args.db.map(usize::from), |history, past| {
         args.is_undo().then(|| LaterWrites::read(history, past))
     })?;
-    if let Some(index) = writes.as_ref().and_then(LaterWrites::first_missing) {
-        print_notice(format!(
-            "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
-             gap come back, and so do the jobs that an undo restored during it"
-        ));
-    }
     let merged = args.merge.iter().flatten().cloned().map(OsStringExt::into_vec);
     let merged = merged.chain(JOB_HASHES.map(<[u8]>::to_vec)).collect();
-    let last_read_index = writes.as_ref().map(LaterWrites::last_index);
     let later = match writes {
         Some(writes) => LaterKeys::Undo { writes, merged },
         None if args.missing_only => LaterKeys::Keep,
@@ -230,7 +246,6 @@ fn read(dir: &DirArgs, point: Point, args: &RestoreArgs) -> Result<(Origin, Inpu
         flushed_databases: past.flushed_databases,
         source: Arc::new(PastSource::new(&past.machine, later)),
         dir: dir.clone(),
-        last_read_index,
     };
     let files = export(past.machine, &dir.temporary_dir()).map_err(TransferError::Preparation)?;
     Ok((origin, Input::new(files)))
@@ -278,14 +293,13 @@ fn keep_highest_epochs(layouts: &[&Layout], inputs: &mut [Input]) {
 /// An undo learns about later writes only from the history that has the flush.
 fn warn_of_unknown_writes(origin: &Origin, target: &Target) {
     let is_own = origin.cluster_id == target.status.cluster_id();
-    if let Some((last, index)) = origin.last_read_index.zip(target.index)
-        && is_own
-        && last < index
-    {
+    let Some(writes) = origin.source.later_writes() else { return };
+    if is_own && !past::is_running(&origin.dir.path()) {
         print_notice(format!(
-            "warning: the history in --dir ends at entry {last}, but the target is at entry {index}. \
-             Keys that clients deleted since come back, and so do the jobs that an undo restored \
-             since. Prefer the directory of a running node"
+            "warning: the history in --dir ends at entry {}. Keys that clients deleted since come \
+             back, and so do the jobs that an undo restored since. Prefer the directory of a \
+             running node",
+            writes.last_index()
         ));
     }
     if let (Some(layout), Some(name)) = (&origin.layout, target.status.shard())
@@ -310,15 +324,20 @@ fn export(state: StateMachine, dir: &Path) -> io::Result<OpenFiles> {
     Ok(OpenFiles::rdb("the temporary file", file.into_inner()?.into_file()))
 }
 
-/// Starts the load, which excludes all others. An undo that has run since the history was read would
-/// have its queues merged again.
-async fn start(load: &mut Load<'_>, origins: &[Origin]) -> Result<(), TransferError> {
+/// Starts the load, and reads the writes since the replay. The load excludes all others, so the
+/// queues that another undo has merged are known too.
+async fn start_undo(load: &mut Load<'_>, origins: &mut [Origin]) -> Result<(), TransferError> {
     load.start().await?;
     load.on(0, async |it| Ok(it.start().await?)).await?;
     for origin in origins {
-        if origin.is_undone_since()? {
-            load.finish().await?;
-            return Err(TransferError::OtherUndo);
+        let own = load.targets.iter().position(|it| it.status.cluster_id() == origin.cluster_id);
+        let until = match own {
+            Some(at) => load.on(at, async |it| Ok(it.applied_index().await?)).await?,
+            None => None,
+        };
+        let source = Arc::get_mut(&mut origin.source).expect("no plan shares the source yet");
+        if let Some(writes) = source.later_writes_mut() {
+            past::read_newest_writes(&origin.dir, writes, until.unwrap_or(0))?;
         }
     }
     Ok(())
@@ -380,7 +399,6 @@ fn report(
     let done =
         format!("{verb} {}{}", counted(stats.keys, "key"), other_counts(stats, args.dry_run));
     match result {
-        Err(error @ TransferError::OtherUndo) => Err(error),
         Err(error) if !stats.has_started => Err(TransferError::NothingWritten(error.into())),
         Err(error) => Err(TransferError::PartlyRestored { done, point, source: error.into() }),
         Ok(()) => {

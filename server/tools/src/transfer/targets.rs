@@ -31,8 +31,6 @@ pub(super) struct Target {
     pub(super) status: TargetStatus,
     /// The slots that it served when it was found.
     pub(super) slots: SlotSet,
-    /// The last entry that it had applied then, if it has told.
-    pub(super) index: Option<u64>,
 }
 
 impl Target {
@@ -61,7 +59,7 @@ impl Target {
         let mut copier = connect(&node).await?;
         let status = copier.status().await?.clone();
         let slots = status.shard().map_or_else(SlotSet::all, |_| status.slots());
-        Ok(Self { node, status, slots, index: copier.applied_index().await? })
+        Ok(Self { node, status, slots })
     }
 
     /// Adds the name of the shard, if there is one, to an error.
@@ -89,7 +87,7 @@ impl<'a> Load<'a> {
         targets: &'a [Target],
         options: CopyOptions,
     ) -> Result<Self, TransferError> {
-        let CopyOptions { existing, room, when_full, has_commands, .. } = options;
+        let CopyOptions { existing, room, when_full, has_commands, is_undo, .. } = options;
         let (mut first, mut copiers) = (Some(options), Vec::new());
         for target in targets {
             let options = first.take().unwrap_or_else(|| CopyOptions {
@@ -97,6 +95,7 @@ impl<'a> Load<'a> {
                 room,
                 when_full,
                 has_commands,
+                is_undo,
                 skips_definitions: true,
                 ..CopyOptions::default()
             });
@@ -120,9 +119,7 @@ impl<'a> Load<'a> {
         for (at, target) in self.targets.iter().enumerate() {
             let held = self.on(at, async |it| Ok(it.hold_slots(&target.slots).await?)).await;
             if held.is_err() {
-                for copier in &mut self.copiers {
-                    copier.release_slots().await;
-                }
+                self.cancel().await;
                 return held;
             }
         }
@@ -131,6 +128,13 @@ impl<'a> Load<'a> {
             self.on(at, async |it| Ok(it.start().await?)).await?;
         }
         Ok(())
+    }
+
+    /// Ends a load that has written nothing, so that no target warns of an interrupted load.
+    pub(super) async fn cancel(&mut self) {
+        for copier in &mut self.copiers {
+            copier.cancel().await;
+        }
     }
 
     /// Runs `work` on one target, and keeps the other connections open meanwhile.
