@@ -1,5 +1,4 @@
-//! Notices a change in how entries apply that has neither a new format number nor a new semantics
-//! level.
+//! Notices a change in how entries apply that has no new semantics level.
 //!
 //! `tests/levels/N` holds the beginnings of the logs that the other tests of this crate produced at
 //! level N, with a checksum of each entry's effects. `.ci/record-formats` writes the file.
@@ -24,8 +23,8 @@ use steadfast_lua::LuaEngine;
 use crate::script::Resp2Reply;
 use crate::world::{NODE, TestSandbox, World, recording};
 
-const ADVICE: &str = "Nodes of two versions would diverge. If the change is intended, run \
-    .ci/record-formats (CONTRIBUTING.md)";
+const ADVICE: &str = "Nodes of two versions would diverge. If the change is intended, give it a \
+    new semantics level (CONTRIBUTING.md)";
 
 /// Limits for one log, so that the file stays small and replays quickly.
 const WORK_MAX: u64 = 3_000_000;

@@ -9,7 +9,7 @@ pub const DIGEST_VERSION: u32 = 7;
 /// The first semantics level.
 pub const FIRST_LEVEL: u32 = 1;
 
-/// The highest semantics level that this release supports. Once the formats are frozen, increment it
+/// The highest semantics level that this release supports. Increment it
 /// whenever the meaning of entries changes. A level is activated by a dedicated entry, which is
 /// written when an operator finalizes an upgrade. Level-dependent code reads `StateMachine::level`.
 pub const SEMANTICS_LEVEL: u32 = 1;

@@ -2,7 +2,7 @@
 //! directories of a single node and of a three-node cluster, a backup, an archive, the replies that
 //! their data must give, and the names of the release's commands, settings and `INFO` fields.
 //!
-//! `.ci/record-formats` writes the files of the release under development.
+//! `.ci/record-formats` writes the files of a new minor release.
 //!
 //! The files in `tests/steadfast-0.1.0` never change. Their RDB backups must always load.
 
