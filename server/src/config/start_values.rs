@@ -15,6 +15,9 @@ use super::error::ConfigError;
 use super::file::ConfigLine;
 use super::secret::Secret;
 
+/// Stands for the name of a password that CONFIG REWRITE or ACL SAVE has replaced in a file.
+const REVOKED_PASSWORD: &str = "revoked-password";
+
 /// Replicated values by name: every setting and every `AclPart` of the users.
 pub(crate) type ReplicatedValues = BTreeMap<&'static str, Vec<u8>>;
 
@@ -77,7 +80,7 @@ pub(super) enum DefaultDefinition {
 pub(crate) struct StartRecord {
     hashes: BTreeMap<String, String>,
     /// The name and the hash of each value that those have overridden, such as a line of the config
-    /// file, or its password before CONFIG REWRITE.
+    /// file, and of each [`REVOKED_PASSWORD`].
     overridden: BTreeSet<(String, String)>,
     /// Whether the node had `--cluster`.
     is_member: bool,
@@ -198,11 +201,14 @@ impl ConfiguredValues {
     }
 
     /// Returns whether `name` has a value, other than one that shows only because the flag that used to
-    /// override it is missing.
+    /// override it is missing, or because a file was reset.
     fn is_ordered(&self, name: &str, previous: &StartRecord) -> bool {
         self.given.hashes.get(name).is_some_and(|hash| {
             let value = (name.to_owned(), hash.clone());
-            !previous.overridden.contains(&value) || self.given.overridden.contains(&value)
+            let is_revoked = name == AclPart::DefaultPasswords.name()
+                && previous.overridden.contains(&(REVOKED_PASSWORD.to_owned(), hash.clone()));
+            !is_revoked
+                && (!previous.overridden.contains(&value) || self.given.overridden.contains(&value))
         })
     }
 
@@ -212,8 +218,12 @@ impl ConfiguredValues {
         let mut record = self.given.clone();
         if matches!(kind, StartKind::Restart) && !is_injected(Canary::MissingFlagForgotten) {
             let is_missing = |name: &str| !self.is_ordered(name, previous);
-            let is_kept = |name: &str| {
-                is_missing(name) || self.given.hashes.get(name) == previous.hashes.get(name)
+            let password = AclPart::DefaultPasswords.name();
+            let has_same_password = is_missing(password)
+                || self.given.hashes.get(password) == previous.hashes.get(password);
+            let is_kept = |name: &str| match name {
+                REVOKED_PASSWORD => has_same_password,
+                name => is_missing(name),
             };
             record
                 .hashes
@@ -232,7 +242,7 @@ impl ConfiguredValues {
 
     /// Updates a node's record after a command has saved or loaded a file. Only values that match
     /// the cluster's current values are recorded, so any other change to the file is still applied
-    /// at the next startup. A replaced password counts as overridden, so that a reset of the file does
+    /// at the next startup. A replaced password counts as revoked, so that a reset of the file does
     /// not bring it back. Other users do not, because removing one from the file must revoke it.
     pub(crate) fn refresh(
         &self,
@@ -250,7 +260,7 @@ impl ConfiguredValues {
                 let replaced = record.hashes.insert(name.clone(), hash.clone());
                 let revoked =
                     replaced.filter(|old| old != hash && name == AclPart::DefaultPasswords.name());
-                record.overridden.extend(revoked.map(|old| (name.clone(), old)));
+                record.overridden.extend(revoked.map(|old| (REVOKED_PASSWORD.to_owned(), old)));
             }
         }
         record
@@ -480,6 +490,7 @@ mod tests {
             ([both, "--requirepass older", both], ""),
             ([both, "--requirepass older", "--requirepass older"], ""),
             ([old, "--reapply-config", old], "requirepass"),
+            ([both, old, "--requirepass older"], "requirepass"),
         ] {
             let kind = if starts[1] == "--reapply-config" {
                 StartKind::Reapply
@@ -509,9 +520,16 @@ mod tests {
 
     #[test]
     fn reset_file_does_not_bring_back_its_password() {
-        let (original, saved) = (member("--requirepass old"), member("--requirepass new"));
+        // The environment can have the old password too.
+        for other_source in ["", "--requirepass old"] {
+            let files = |password| member(&format!("{other_source} --requirepass {password}"));
+            check_reset_file(&files("old"), &files("new"));
+        }
+    }
+
+    fn check_reset_file(original: &ConfiguredValues, saved: &ConfiguredValues) {
         let mut record = saved.refresh(original.given.clone(), &saved.values);
-        for files in [&saved, &original, &original, &saved] {
+        for files in [saved, original, original, saved] {
             assert_eq!(names(files.changes(&StartKind::Restart, &record, &[], &saved.values)), "");
             record = files.record_after(&StartKind::Restart, &record);
         }
