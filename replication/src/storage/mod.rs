@@ -65,12 +65,13 @@
 //!   messages: use a new tag, and give the missing value a meaning.
 //! * A fact that must be durable together with entries goes into the `Prologue` of a record, with
 //!   a new flag (`format/record.rs`). Records and segment headers are not protobuf, so any
-//!   change to them needs a new format number.
+//!   change to them needs a new format number, which a node may write only after the upgrade
+//!   is finalized. Later releases must go on reading the old one (docs/upgrades.md).
 //! * Replicated state is not stored by this module. It goes into `core/src/snapshot`, and
 //!   into the state's digest.
 //!
 //! An older release ignores a protobuf field that it does not know, and drops it when it rewrites
-//! the file. If that would be wrong, also raise the format number (CONTRIBUTING.md).
+//! the file. If that would be wrong, write the field only at a new semantics level.
 
 mod backup;
 mod config;

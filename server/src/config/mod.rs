@@ -156,8 +156,8 @@ pub struct Config {
     pub maxclients: usize,
     /// The highest `maxclients` that the open file limit allows. There is no flag for it.
     pub maxclients_max: usize,
-    /// How long a connection may be idle before it is closed; zero to disable. Subscribers are
-    /// exempt.
+    /// How long a connection may be idle before it is closed; zero to disable. Subscribers and
+    /// the connections of loads are exempt.
     pub timeout: Duration,
     /// How long a connection may be idle before TCP keepalive probes are sent; zero to disable.
     pub tcp_keepalive: Duration,
@@ -345,7 +345,7 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
 const LARGE_MACHINE_BYTES: u64 = 4 << 30;
 
 /// The election timeout (0.7 s) and heartbeat interval (0.05 s), in ticks. Leases depend on the
-/// election timeout, so changing it requires a new format number.
+/// election timeout, so all releases that form a cluster must agree on it.
 const ELECTION_TICKS: usize = 14;
 const HEARTBEAT_TICKS: usize = 1;
 
