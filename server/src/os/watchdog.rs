@@ -1,6 +1,7 @@
 //! A thread that monitors the event loop. It logs entries that take a long time to apply. After
 //! SIGTERM or SIGINT, it terminates the process if the event loop is too busy applying entries to
-//! shut down. This loses no data, because every acknowledged write is in the log.
+//! shut down. This loses no data, because every acknowledged write is in the log. A node without
+//! persistence has no log, so it waits, and can still write its final RDB file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -58,7 +59,7 @@ impl StopSignals {
 
 /// Starts the watchdog for the node whose data directory is `dir`. Resolves when SIGTERM or SIGINT
 /// arrives.
-pub async fn stop_signal(dir: PathBuf, record: &'static ApplyRecord) {
+pub async fn stop_signal(dir: PathBuf, is_durable: bool, record: &'static ApplyRecord) {
     // Like Redis, ignore SIGHUP. The handler stays installed after its listener is dropped.
     drop(signal(SignalKind::hangup()));
     // Create both listeners together, because a signal that only the watchdog received would not
@@ -66,7 +67,8 @@ pub async fn stop_signal(dir: PathBuf, record: &'static ApplyRecord) {
     let (Ok(mut signals), Ok(watched)) = (StopSignals::listen(), StopSignals::listen()) else {
         return std::future::pending().await;
     };
-    if let Err(error) = super::spawn_thread("steadfast-watch", move || watch(watched, dir, record))
+    if let Err(error) =
+        super::spawn_thread("steadfast-watch", move || watch(watched, dir, is_durable, record))
     {
         tracing::warn!("{error} The node runs without reporting slow log entries.");
     }
@@ -74,7 +76,12 @@ pub async fn stop_signal(dir: PathBuf, record: &'static ApplyRecord) {
     tracing::info!("shutdown requested: finishing requests in progress");
 }
 
-async fn watch(mut signals: StopSignals, dir: PathBuf, record: &'static ApplyRecord) {
+async fn watch(
+    mut signals: StopSignals,
+    dir: PathBuf,
+    is_durable: bool,
+    record: &'static ApplyRecord,
+) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut entry, mut ticks_since_signal) = (EntryTimer::default(), None);
@@ -95,7 +102,9 @@ async fn watch(mut signals: StopSignals, dir: PathBuf, record: &'static ApplyRec
         }
         ticks_since_signal = ticks_since_signal.map(|ticks| ticks + 1);
         let exit_ticks = if entry.is_slow() { EXIT_TICKS_IF_SLOW } else { EXIT_TICKS };
-        if let Some(position) = position.filter(|_| ticks_since_signal >= Some(exit_ticks)) {
+        if let Some(position) =
+            position.filter(|_| is_durable && ticks_since_signal >= Some(exit_ticks))
+        {
             tracing::error!(
                 "asked to stop while applying {position}: exiting without waiting for it. No acknowledged write is lost."
             );
@@ -104,8 +113,9 @@ async fn watch(mut signals: StopSignals, dir: PathBuf, record: &'static ApplyRec
         }
         if ticks_since_signal == Some(EXIT_TICKS) {
             tracing::warn!(
-                "still shutting down after {EXIT_TICKS} seconds: the node is waiting for its disk, \
-                 or for other nodes to commit its last writes. If it does not exit, check the disk"
+                "still shutting down after {EXIT_TICKS} seconds: the node is waiting for a request, for \
+                 its disk, or for other nodes to commit its last writes. If it does not exit, check \
+                 the disk"
             );
         }
     }

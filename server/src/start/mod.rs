@@ -217,7 +217,7 @@ fn run_on(
     let seed = random_seed();
     let dir = Path::new(&config.dir);
     let (record, identity) = open_apply_record((!config.persistence.is_off()).then_some(dir));
-    let stop = stop_signal(dir.into(), record.shared());
+    let stop = stop_signal(dir.into(), !config.persistence.is_off(), record.shared());
     mark_unusual_requests(record.shared());
     let dependencies = NodeDependencies {
         net: ClientNet::new(credentials.clone(), config.tcp_backlog),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Node, TempDir, query, steadfast, wait_for};
+use crate::harness::{Node, TempDir, query, steadfast, wait_for, wait_for_log};
 use crate::rdb_saves::{assert_replies, contains};
 use crate::rdb_starts::next_token;
 use crate::three_nodes::Cluster;
@@ -19,6 +19,26 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     entries
         .map(|file| (file.path(), fs::read(file.path()).expect("the file is readable")))
         .collect()
+}
+
+#[test]
+#[ignore = "long"]
+fn long_final_save_waits_for_a_slow_script() {
+    let (dir, logs) = (TempDir::new(), TempDir::new());
+    let log = logs.path().join("log");
+    let flags = ["--shutdown-on-sigterm", "save", "--logfile", &log.display().to_string()];
+    let mut node = Node::start(dir.path(), &[&OFF[..], &flags].concat());
+    let (mut client, mut other) = (node.client(), node.client());
+    assert_replies(
+        &mut client,
+        &[("SET key 1", "OK"), ("CONFIG SET script-instructions-max 10000000000", "OK")],
+    );
+    other.send_raw(b"EVAL 'while true do end' 0\r\n").expect("the request is sent");
+    wait_for_log(&log, "still applying log entry ");
+    node.signal("TERM");
+    assert_eq!(node.exit_code(), Some(0));
+    node.restart();
+    assert_replies(&mut node.client(), &[("GET key", "1")]);
 }
 
 /// The node runs even if its directory cannot be created (not even by root), and logs that
