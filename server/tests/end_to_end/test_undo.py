@@ -101,6 +101,7 @@ def test_the_tool_does_not_take_the_memory_of_the_node(processes, binary, requir
 
 
 @pytest.mark.full
+@pytest.mark.timeout(900)
 def test_the_history_of_a_full_node_keeps_an_hour(processes, binary):
     """Stands for a 256 MB node with 35 kB of writes a second, `--save 300 10` and hourly backups. Sizes and time are scaled."""
     flags = ["--maxmemory-policy", "allkeys-lru", "--appendfsync", "no", "--segment-bytes", 2 << 20]

@@ -140,11 +140,16 @@ class Activity:
 
 def main(name, ports, tags, activities):
     nodes = [("127.0.0.1", int(port)) for port in ports.split(",")]
-    if name == "steadfast":
-        client = steadfast.RedisCluster(nodes=nodes)
-    else:
-        client = redis.RedisCluster(startup_nodes=[ClusterNode(*node) for node in nodes])
+
+    def connect():
+        if name == "steadfast":
+            return steadfast.RedisCluster(nodes=nodes)
+        return redis.RedisCluster(startup_nodes=[ClusterNode(*node) for node in nodes])
+
+    shared = connect()
     for tag, activity in itertools.product(tags.split(","), activities.split(",")):
+        # If another thread changes the map while redis-py divides a pipeline, it sends the commands for one slot to two nodes.
+        client = connect() if activity == "batch" and name != "steadfast" else shared
         threading.Thread(target=Activity(client, name, tag, activity)._repeat).start()
 
 
