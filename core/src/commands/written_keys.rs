@@ -13,10 +13,12 @@ pub fn written_keys<'a>(
     argv: &'a [&'a [u8]],
     now_ms: u64,
 ) -> impl Iterator<Item = (&'a [u8], LaterWrite)> {
-    let is_fenced = matches!(spec.keys, Keys::Fenced { .. });
-    let deletion = if is_fenced { LaterWrite::MaybeDeleted } else { LaterWrite::Deleted };
+    let expires = expires_at_once(spec, argv, now_ms);
+    // The options of EXPIRE are conditions.
+    let is_conditional = matches!(spec.keys, Keys::Fenced { .. }) || expires && argv.len() > 3;
+    let deletion = if is_conditional { LaterWrite::MaybeDeleted } else { LaterWrite::Deleted };
     spec.keys.with_flags(argv).into_iter().flatten().filter_map(move |(at, flags)| {
-        if flags.contains(KeyFlags::RM) || expires_at_once(spec, argv, now_ms) {
+        if flags.contains(KeyFlags::RM) || expires {
             Some((argv[at], deletion))
         } else if flags.contains(KeyFlags::OW) {
             Some((argv[at], LaterWrite::MaybeDeleted))

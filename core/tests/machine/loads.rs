@@ -70,6 +70,7 @@ fn undo_does_not_revert_a_write_during_its_load() {
         ("HDEL k a", LoadMode::Compare, hash, "EXISTS k", 0),
         ("RPOP k", LoadMode::Merge, list, "LLEN k", 1),
         ("RPUSH k b; EXPIRE k 0", LoadMode::Merge, list, "LLEN k", 0),
+        ("EXPIRE k 0 LT", LoadMode::Merge, list, "LLEN k", 0),
         ("UNLINK k; RPUSH k b", LoadMode::Merge, list, "LLEN k", 1),
     ] {
         let mut cluster = TwoGateways::new();

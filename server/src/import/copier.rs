@@ -77,8 +77,6 @@ pub struct CopyOptions {
     pub when_full: WhenFull,
     /// Whether commands follow the keys. No key then expires before the load has ended.
     pub has_commands: bool,
-    /// Whether the target keeps the load from bringing back the keys that clients write meanwhile.
-    pub is_undo: bool,
     /// Collects the users of a backup, or `None` if they are not restored.
     pub users: Option<BackupUsers>,
     /// Whether the settings of a backup replace those of the target.
@@ -86,7 +84,8 @@ pub struct CopyOptions {
     /// Whether to leave out the users, settings, queue rules and indexes, which all shards share.
     pub skips_definitions: bool,
     /// For an undo, the index of the flush. The merged collections are then recorded in the log, so
-    /// that a repeated undo does not queue their finished jobs again.
+    /// that a repeated undo does not queue their finished jobs again. The target also records the keys
+    /// that clients write meanwhile, so that the undo does not bring them back.
     pub undone_flush: Option<u64>,
 }
 
@@ -313,7 +312,7 @@ impl Copier {
     async fn begin_load(&mut self) -> Result<(), ImportError> {
         let begin: &[&[u8]] = match self.options {
             CopyOptions { has_commands: true, .. } => &[b"LOAD", b"BEGIN", b"POSTPONE"],
-            CopyOptions { is_undo: true, .. } => &[b"LOAD", b"BEGIN", b"UNDO"],
+            CopyOptions { undone_flush: Some(_), .. } => &[b"LOAD", b"BEGIN", b"UNDO"],
             _ => &[b"LOAD", b"BEGIN"],
         };
         let (started, mut attempts) = (Instant::now(), 0);

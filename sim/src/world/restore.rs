@@ -245,13 +245,7 @@ impl Operator {
         );
         let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
         let undone_flush = Some(past.position.index + 1);
-        let options = CopyOptions {
-            existing,
-            when_full,
-            undone_flush,
-            is_undo: true,
-            ..CopyOptions::default()
-        };
+        let options = CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
         // The history was read without this deletion, so the node must remember it.
         let delete = async || {
             let deleted = write_lines(&mut self.client("c3"), &["DEL register:4"]).await;

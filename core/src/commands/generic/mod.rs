@@ -327,7 +327,7 @@ fn exists<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     Ok(Reply::Int(found as i64))
 }
 
-/// Returns whether a command deletes its key by setting a deadline at or before the Unix time
+/// Returns whether a command can delete its key by setting a deadline at or before the Unix time
 /// `now_ms`, as `EXPIRE key 0` does. The flags of the key do not show that.
 pub(super) fn expires_at_once(spec: &CommandSpec<Handler>, argv: &[&[u8]], now_ms: u64) -> bool {
     let latest = match spec.name {
@@ -336,7 +336,7 @@ pub(super) fn expires_at_once(spec: &CommandSpec<Handler>, argv: &[&[u8]], now_m
         "PEXPIREAT" => now_ms,
         _ => return false,
     };
-    matches!(argv, [_, _, time] if parse_int(time).is_some_and(|it| it <= latest as i64))
+    matches!(argv, [_, _, time, ..] if parse_int(time).is_some_and(|it| it <= latest as i64))
 }
 
 fn expire(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {

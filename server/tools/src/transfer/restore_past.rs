@@ -91,30 +91,20 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     }
     let is_undo = args.is_undo() && !is_foreign;
     let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
-    let options = || CopyOptions { existing, when_full, is_undo, ..CopyOptions::default() };
-    // The plan of an undo depends on all writes up to the start of its load.
-    let mut undo = None;
-    if is_undo && !args.dry_run {
-        undo = Some(Load::begin(&targets, options()).await?);
-    }
-    let steps = async {
-        if let Some(load) = &mut undo {
-            start_undo(load, &mut origins).await?;
+    let undone_flush = is_undo.then_some(origins[0].position.index + 1);
+    let options = || CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
+    let plan = |origins: &[Origin]| plan_parts(parts, origins, &inputs, &targets, &filter, is_undo);
+    let (undo, steps) = if is_undo && !args.dry_run {
+        // The plan of an undo depends on all writes up to the start of its load.
+        let mut load = Load::begin(&targets, options()).await?;
+        let steps = start_undo(&mut load, &mut origins).await.and_then(|()| plan(&origins));
+        if steps.is_err() {
+            load.cancel().await;
         }
-        let plan = |part| plan_part(part, &origins, &inputs, &targets, &filter, is_undo);
-        parts.into_iter().map(plan).collect::<Result<Vec<_>, _>>()
+        (Some(load), steps?)
+    } else {
+        (None, plan(&origins)?)
     };
-    let steps = steps.await;
-    if let (Err(_), Some(load)) = (&steps, &mut undo) {
-        load.cancel().await;
-    }
-    let steps = steps?;
-    for index in origins.iter().filter_map(|it| it.source.later_writes()?.first_missing()) {
-        print_notice(format!(
-            "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
-             gap come back, and so do the jobs that an undo restored during it"
-        ));
-    }
     let mut spared = PastKeys::default();
     for input in inputs.iter().filter(|_| args.empty_first) {
         spared.add(input.files.clone().read(None)?, &filter, SystemClock.wall_ms()).await?;
@@ -137,24 +127,34 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     report(args, &stats, result, flags_to_repeat(args, point, &origins))
 }
 
-/// Returns a part with its plan, and with the index of the flush if this is an undo.
-fn plan_part(
-    part: Part,
+/// Returns each part with its plan, and with the index of the flush if this is an undo.
+fn plan_parts(
+    parts: Vec<Part>,
     origins: &[Origin],
     inputs: &[Input],
     targets: &[Target],
     filter: &KeyFilter,
     is_undo: bool,
-) -> Result<(Part, LoadPlan, Option<u64>), TransferError> {
-    let (origin, target) = (&origins[part.input], &targets[part.target]);
-    let (source, now_ms) = (Arc::clone(&origin.source), SystemClock.wall_ms());
-    let selection = PastSelection::new(filter.clone(), source, &target.status, now_ms);
-    let plan = part.plan(inputs, Box::new(selection), Some(&target.status))?;
-    plan.check_databases(&target.status).map_err(files::unchanged)?;
-    if is_undo && plan.bytes() > 0 {
-        warn_of_unknown_writes(origin, target);
+) -> Result<Vec<(Part, LoadPlan, Option<u64>)>, TransferError> {
+    for index in origins.iter().filter_map(|it| it.source.later_writes()?.first_missing()) {
+        print_notice(format!(
+            "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
+             gap come back, and so do the jobs that an undo restored during it"
+        ));
     }
-    Ok((part, plan, is_undo.then_some(origin.position.index + 1)))
+    let mut steps = Vec::new();
+    for part in parts {
+        let (origin, target) = (&origins[part.input], &targets[part.target]);
+        let (source, now_ms) = (Arc::clone(&origin.source), SystemClock.wall_ms());
+        let selection = PastSelection::new(filter.clone(), source, &target.status, now_ms);
+        let plan = part.plan(inputs, Box::new(selection), Some(&target.status))?;
+        plan.check_databases(&target.status).map_err(files::unchanged)?;
+        if is_undo && plan.bytes() > 0 {
+            warn_of_unknown_writes(origin, target);
+        }
+        steps.push((part, plan, is_undo.then_some(origin.position.index + 1)));
+    }
+    Ok(steps)
 }
 
 /// Makes the checks that need no replay. `clusters` are the IDs of the targets.
