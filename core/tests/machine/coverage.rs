@@ -98,6 +98,11 @@ const UNREACHABLE_ERRORS: &[(&str, &str)] = &[
     ("NOTBUSY ", "scripts never run concurrently with other commands"),
     ("UNBLOCKED ", "no client blocks"),
     ("WRONGTYPE Key is not", "HyperLogLog commands rarely get another kind of string"),
+    ("ERR with shards, ", SHARDS),
+    ("ERR Can not run script on cluster", SHARDS),
+    ("ERR Script attempted to access a non local key", SHARDS),
+    ("ERR Script attempted to access keys that do not hash", SHARDS),
+    ("ERR the script called a command that scripts cannot use with shards", SHARDS),
     ("ERR First argument must be a number", MISUSE),
     ("ERR Function already exists in the library", MISUSE),
     ("ERR Invalid log level", MISUSE),
@@ -129,6 +134,7 @@ const UNREACHABLE_ERRORS: &[(&str, &str)] = &[
 const MISUSE: &str = "the generated scripts pass valid arguments to the `redis` library";
 const LIMITS: &str = "the generated commands stay far below the limits on work";
 const GROUPS: &str = "the group rarely exists; the golden scripts of XCLAIM cover it";
+const SHARDS: &str = "the commands run on a cluster without shards";
 const SETTINGS: &str = "settings are not generated";
 const USERS: &str = "all commands run with full permissions";
 const DEBUGGER: &str = "script debugging is not supported";
@@ -244,9 +250,10 @@ fn without_names(text: &str) -> String {
     parts.join("'")
 }
 
-/// The source files and directories of ONCE, QUEUE, FEED, LOAD, JSON and search. Redis 7.4 lacks these
-/// commands, so they are not generated.
-const OWN_COMMAND_FILES: [&str; 10] = [
+/// The source files and directories of ONCE, QUEUE, FEED, LOAD, JSON, search and shards. Redis 7.4 lacks
+/// these commands, so they are not generated.
+const OWN_COMMAND_FILES: [&str; 11] = [
+    "shard",
     "load.rs",
     "machine/once.rs",
     "list/queue.rs",
