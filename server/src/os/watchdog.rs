@@ -1,7 +1,7 @@
 //! A thread that monitors the event loop. It logs entries that take a long time to apply. After
 //! SIGTERM or SIGINT, it terminates the process if the event loop is too busy applying entries to
 //! shut down. This loses no data, because every acknowledged write is in the log. A node without
-//! persistence has no log, so it waits, and can still write its final RDB file.
+//! persistence has no log, so it waits for its final save, except after SHUTDOWN NOSAVE.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -102,11 +102,13 @@ async fn watch(
         }
         ticks_since_signal = ticks_since_signal.map(|ticks| ticks + 1);
         let exit_ticks = if entry.is_slow() { EXIT_TICKS_IF_SLOW } else { EXIT_TICKS };
+        let may_exit = is_durable || STOP_CAUSE.get() == Some(&StopCause::ShutdownNosave);
         if let Some(position) =
-            position.filter(|_| is_durable && ticks_since_signal >= Some(exit_ticks))
+            position.filter(|_| may_exit && ticks_since_signal >= Some(exit_ticks))
         {
             tracing::error!(
-                "asked to stop while applying {position}: exiting without waiting for it. No acknowledged write is lost."
+                "asked to stop while applying {position}: exiting without waiting for it. {}",
+                if is_durable { "No acknowledged write is lost." } else { "Nothing is saved." }
             );
             super::logging::flush();
             std::process::exit(1);
