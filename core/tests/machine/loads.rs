@@ -110,15 +110,19 @@ fn deletion_interrupts_an_undo_that_has_no_room_to_record_it() {
 #[ignore = "long"]
 fn long_stalled_undo_does_not_fill_the_memory() {
     let mut cluster = TwoGateways::new();
-    cluster.set_capacity(1 << 20);
+    cluster.set_capacity(168 << 20); // as on a node with 256 MB
     cluster.send(local(1), "LOAD BEGIN UNDO");
-    let mut batches = 0..20;
+    let mut batches = 0..50;
     while cluster.world.machine.load_phase() != Some(LoadPhase::Interrupted) {
         let batch = batches.next().expect("the record has a limit");
-        let keys: Vec<_> = (0..40_000).map(|it| format!("{batch}:{it}")).collect();
+        let keys: Vec<_> = (0..10_000).map(|it| format!("{batch}:{it}")).collect();
         assert!(cluster.query(&format!("DEL {}", keys.join(" "))).ends_with('0'));
     }
-    assert!(batches.start > 3, "the record is full after {} batches", batches.start);
+    assert!(
+        batches.start > 30,
+        "the manual promises 300,000 keys, but batch {} failed",
+        batches.start
+    );
     assert!(cluster.world.machine.used_bytes() < 100);
 }
 

@@ -212,15 +212,16 @@ impl Copier {
         Ok(&self.status)
     }
 
-    /// Returns the index of the last entry that the target has applied, or `None` if the user may not
-    /// run INFO.
+    /// Returns the index of the last entry that the target has applied.
     ///
     /// # Errors
-    /// The connection fails.
-    pub async fn applied_index(&mut self) -> Result<Option<u64>, ImportError> {
-        let Reply::Bulk(text) = self.query(&[b"INFO", b"raft"]).await? else { return Ok(None) };
+    /// The connection fails, or the target refuses INFO.
+    pub async fn applied_index(&mut self) -> Result<u64, ImportError> {
+        let reply = self.query_ok(&[b"INFO", b"raft"]).await?;
+        let Reply::Bulk(text) = reply else { return Err(ImportError::Protocol) };
         let text = String::from_utf8_lossy(&text);
-        Ok(text.lines().find_map(|line| line.strip_prefix("raft_applied_index:")?.parse().ok()))
+        let index = text.lines().find_map(|it| it.strip_prefix("raft_applied_index:"));
+        index.and_then(|it| it.parse().ok()).ok_or(ImportError::Protocol)
     }
 
     /// Inspects the target before the import, and checks its existing data against the options.
@@ -275,7 +276,10 @@ impl Copier {
 
     /// Ends a load that has written nothing, so that the target does not warn of an interrupted one.
     pub async fn cancel(&mut self) {
-        if std::mem::take(&mut self.holds_slots) | std::mem::take(&mut self.stats.has_started) {
+        let has_begun =
+            std::mem::take(&mut self.holds_slots) | std::mem::take(&mut self.stats.has_started);
+        // LOAD END would also end a load that another tool has begun since.
+        if has_begun && matches!(self.has_lost_load().await, Ok(false)) {
             drop(self.query(&[b"LOAD", b"END"]).await); // the load also ends with the connection
         }
     }

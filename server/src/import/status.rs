@@ -74,6 +74,11 @@ impl TargetStatus {
         self.text("has-had-keys") == "no" && self.text("has-users") == "no"
     }
 
+    /// Returns whether the target warns that its last load was interrupted.
+    pub fn has_interrupted_load(&self) -> bool {
+        self.text("phase") == "interrupted"
+    }
+
     /// Returns whether the target's policy allows eviction.
     pub fn evicts(&self) -> bool {
         self.text("maxmemory-policy") != "noeviction"

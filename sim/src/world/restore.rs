@@ -35,8 +35,8 @@ use crate::base::{Violation, panics};
 use crate::check::observer::LogRecord;
 use crate::check::restore;
 use crate::client::{Client, Recorder};
-use crate::history::Request;
 use crate::history::value::Value;
+use crate::history::{Outcome, Request};
 use crate::plan::{ClockPlan, Fault, Plan, PlannedFault, Target, Trigger, UNLIMITED_HISTORY};
 use crate::ports::clock::{EPOCH_MS, SimClock};
 use crate::ports::disk::SharedDiskImage;
@@ -248,8 +248,14 @@ impl Operator {
         let options = CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
         // The history was read without this deletion, so the node must remember it.
         let delete = async || {
-            let deleted = write_lines(&mut self.client("c3"), &["DEL register:4"]).await;
-            deleted.map_err(|it| ImportError::ConnectionLost(io::Error::other(it.to_string())))
+            let command = Request::Command(vec!["DEL".into(), "register:4".into()]);
+            match self.client("c3").call(command).await {
+                Outcome::Reply(Value::Int(_)) => Ok(()),
+                Outcome::Reply(_) => Err(ImportError::Protocol),
+                Outcome::NotApplied(cause) | Outcome::Unknown(cause) => {
+                    Err(ImportError::ConnectionLost(io::Error::other(cause)))
+                }
+            }
         };
         let stats = load(&past.machine, Box::new(selection), options, None, delete).await?;
         Ok((past.machine, stats))

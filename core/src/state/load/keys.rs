@@ -6,7 +6,7 @@ use alloc::rc::Rc;
 use super::deadlines::POSTPONE_MS;
 use super::{
     KeyHeader, KeyUsage, LaterWrite, LoadMode, LoadOutcome, LoadRoom, PartKind, compare,
-    later_writes, merge,
+    later_writes, merge, remove_staged,
 };
 use crate::base::budget::{EDIT_BYTES, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
@@ -34,9 +34,7 @@ type Step<T> = Result<T, LoadOutcome>;
 
 /// Deletes what has arrived of a large value.
 pub(super) fn discard_parts(state: &mut State) {
-    for name in [VALUE, CHUNKS] {
-        state.keyspace.find(STAGING_DB, name).into_iter().for_each(|it| state.remove(it));
-    }
+    remove_staged(state, &[VALUE, CHUNKS]);
 }
 
 /// Stores the records of one command. If the request's budget is exceeded, the outcomes mean

@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use super::{LoadPhase, end};
+use super::{LoadPhase, end, remove_staged};
 use crate::base::budget::EDIT_BYTES;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::Result;
@@ -138,5 +138,5 @@ fn add_fields(state: &mut State, mut added: Vec<(LaterWrite, [u8; 8])>) {
 
 /// Deletes the record.
 pub(super) fn discard(state: &mut State) {
-    state.keyspace.find(STAGING_DB, RECORD).into_iter().for_each(|it| state.remove(it));
+    remove_staged(state, &[RECORD]);
 }

@@ -33,6 +33,7 @@ use super::State;
 use super::pubsub::Subscriber;
 use super::tables::feeds::{feed_load_marker, has_feeds};
 use super::tables::load::{Load, current_load, put_load, retain_excess};
+use crate::keyspace::STAGING_DB;
 
 /// The option of `LOAD BEGIN`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,6 +58,15 @@ pub(crate) fn begin(state: &mut State, owner: Subscriber, option: Option<LoadOpt
         unfinished_hash: None,
     };
     put_load(state, &load);
+}
+
+/// Deletes these keys of [`STAGING_DB`], if they exist.
+fn remove_staged(state: &mut State, names: &[&[u8]]) {
+    for name in names {
+        if let Some(location) = state.keyspace.find(STAGING_DB, name) {
+            state.remove(location);
+        }
+    }
 }
 
 /// Moves the load, if there is one, into the phase `Ending` or `Interrupted`.

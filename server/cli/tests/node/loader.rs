@@ -556,6 +556,22 @@ fn undo_keeps_a_deletion_between_its_replay_and_its_load() {
     assert_eq!(site.run("KEYS *"), "[session:2]", "{output:?}");
 }
 
+/// Without INFO, the tool cannot tell whether the node of `--dir` has logged all deletions.
+#[test]
+fn undo_refuses_a_user_who_may_not_run_info() {
+    let site = Site::new(&[]);
+    site.run("SET session 1; FLUSHALL; ACL SETUSER default -info");
+    assert!(site.undo(1).contains("refused INFO"));
+    let is_interrupted = || site.run("LOAD STATUS").contains("interrupted");
+    assert_eq!((&*site.run("DBSIZE"), is_interrupted()), ("0", false));
+
+    // The refusal does not remove the warning about an earlier load.
+    assert_eq!(query(&mut site.node.client(), "LOAD BEGIN"), "OK");
+    wait_for("the load ends with its connection", || is_interrupted().then_some(()));
+    assert!(site.undo(1).contains("refused INFO"));
+    wait_for("the undo's load ends with its connection", || is_interrupted().then_some(()));
+}
+
 #[test]
 fn undos_at_the_same_time_restore_a_queue_once() {
     let site = Site::new(&[]);

@@ -148,7 +148,7 @@ def main(name, ports, tags, activities):
 
     shared = connect()
     for tag, activity in itertools.product(tags.split(","), activities.split(",")):
-        # If another thread changes the map while redis-py divides a pipeline, it sends the commands for one slot to two nodes.
+        # redis-py looks up the node of each command of a pipeline separately, so no other thread may change its map meanwhile.
         client = connect() if activity == "batch" and name != "steadfast" else shared
         threading.Thread(target=Activity(client, name, tag, activity)._repeat).start()
 

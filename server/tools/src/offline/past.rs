@@ -158,7 +158,7 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
     work: impl FnOnce(&History<'_>, &StepDisplay) -> Result<T, E>,
 ) -> Result<T, E> {
     let (disk, is_running) = (dir.open_or_download()?, is_running(&dir.path()));
-    let last_index = is_running.then(|| wait_for_commit(&*disk)).transpose();
+    let last_index = is_running.then(|| wait_for_commit(&*disk, 0)).transpose();
     let last_index = last_index.map_err(HistoryError::from)?;
     let temporary_dir = dir.temporary_dir();
     let reserved_bytes = if is_running { bytes_for_node(&dir.path(), &temporary_dir) } else { 0 };
@@ -200,7 +200,7 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
 }
 
 /// Adds the newest entries of the node that is running on the directory to `writes`, at least up to
-/// entry `until`. Does nothing if no node is running there.
+/// entry `until`.
 ///
 /// # Errors
 /// The directory cannot be read, or its node lags behind.
@@ -209,18 +209,12 @@ pub(crate) fn read_newest_writes(
     writes: &mut LaterWrites,
     until: u64,
 ) -> Result<(), HistoryError> {
-    if !is_running(&dir.path()) {
-        return Ok(());
-    }
-    let (disk, started) = (dir.open()?, Instant::now());
-    while wait_for_commit(&disk)? < until {
-        if started.elapsed() > COMMIT_TIMEOUT {
-            return Err(HistoryError::Stopped(format!(
-                "the node of --dir lags behind the target, which is at entry {until}. Try again, or \
-                 use the directory of another node"
-            )));
-        }
-        std::thread::sleep(COMMIT_POLL_INTERVAL);
+    let disk = dir.open()?;
+    if wait_for_commit(&disk, until)? < until {
+        return Err(HistoryError::Stopped(format!(
+            "the node of --dir lags behind the target, which is at entry {until}. Try again, or use \
+             the directory of another node"
+        )));
     }
     if let Some(reader) = HistoryReader::open(&disk)? {
         writes.read_more(&mut reader.entries_after(writes.last_index()));
@@ -337,10 +331,10 @@ pub(crate) fn discard(machine: StateMachine) {
     }
 }
 
-/// Waits until the entries that the log has now are known to be committed. A member records that a
-/// moment after it has replied, and until then `before-flush` would find an older flush. Returns
-/// the index of the last committed entry.
-pub(super) fn wait_for_commit(disk: &dyn Disk) -> Result<u64, StoreError> {
+/// Waits until entry `until` and the entries that the log has now are known to be committed, or
+/// until [`COMMIT_TIMEOUT`]. A member records a commit a moment after it has replied, and until then
+/// `before-flush` would find an older flush. Returns the index of the last committed entry.
+pub(super) fn wait_for_commit(disk: &dyn Disk, until: u64) -> Result<u64, StoreError> {
     let (started, mut awaited) = (Instant::now(), None);
     while let Some(reader) = HistoryReader::open(disk)? {
         let (mut committed, mut last) = (0, 0);
@@ -351,8 +345,8 @@ pub(super) fn wait_for_commit(disk: &dyn Disk) -> Result<u64, StoreError> {
                 LogRecord::Digests(_) | LogRecord::Damage(_) => {}
             }
         }
-        if last.min(*awaited.get_or_insert(last)) <= committed || started.elapsed() > COMMIT_TIMEOUT
-        {
+        let wanted = last.min(*awaited.get_or_insert(last)).max(until);
+        if wanted <= committed || started.elapsed() > COMMIT_TIMEOUT {
             return Ok(committed);
         }
         std::thread::sleep(COMMIT_POLL_INTERVAL);

@@ -329,15 +329,16 @@ fn export(state: StateMachine, dir: &Path) -> io::Result<OpenFiles> {
 async fn start_undo(load: &mut Load<'_>, origins: &mut [Origin]) -> Result<(), TransferError> {
     load.start().await?;
     load.on(0, async |it| Ok(it.start().await?)).await?;
-    for origin in origins {
+    for origin in origins.iter_mut().filter(|it| past::is_running(&it.dir.path())) {
         let own = load.targets.iter().position(|it| it.status.cluster_id() == origin.cluster_id);
+        // A shard that has given away all its slots is not a target, and gets no more writes.
         let until = match own {
             Some(at) => load.on(at, async |it| Ok(it.applied_index().await?)).await?,
-            None => None,
+            None => 0,
         };
         let source = Arc::get_mut(&mut origin.source).expect("no plan shares the source yet");
         if let Some(writes) = source.later_writes_mut() {
-            past::read_newest_writes(&origin.dir, writes, until.unwrap_or(0))?;
+            past::read_newest_writes(&origin.dir, writes, until)?;
         }
     }
     Ok(())

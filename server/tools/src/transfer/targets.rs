@@ -130,10 +130,13 @@ impl<'a> Load<'a> {
         Ok(())
     }
 
-    /// Ends a load that has written nothing, so that no target warns of an interrupted load.
+    /// Ends a load that has written nothing, so that only the targets that warned of an interrupted
+    /// load before still do.
     pub(super) async fn cancel(&mut self) {
-        for copier in &mut self.copiers {
-            copier.cancel().await;
+        for (target, copier) in self.targets.iter().zip(&mut self.copiers) {
+            if !target.status.has_interrupted_load() {
+                copier.cancel().await;
+            }
         }
     }
 

@@ -202,7 +202,7 @@ impl Archiver<'_> {
     ) -> Result<Archive<'a>, Failure> {
         let (source, dir) = (Arc::clone(&self.source), self.args.dir.path());
         if self.is_last_update && is_running(&dir) {
-            wait_for_commit(&*source).map_err(HistoryError::from)?;
+            wait_for_commit(&*source, 0).map_err(HistoryError::from)?;
         }
         // This tells the node that the reads are not those of a backup, for which it would keep its
         // obsolete files. A directory without the file has no running node.
