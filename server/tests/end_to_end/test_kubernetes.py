@@ -61,6 +61,11 @@ def lose_volume(name):
     shell(documented("Replace a lost volume").replace(PODS[1], name))
 
 
+def delete_pods(*names):
+    """Does not wait, because kubectl can mistake a new pod for the old one, and hang (kubernetes/kubernetes#135562)."""
+    kubectl("delete", "pod", "--wait=false", *names)
+
+
 def uninstall():
     run("helm", "uninstall", RELEASE, "--cascade=foreground", "--wait")
 
@@ -345,7 +350,7 @@ def test_pods_start_before_dns_and_ignore_exchanged_addresses(api, release):
 
     api.serve_dns({})
     with release.replacing(THREE, ready=False):
-        kubectl("delete", "pod", *THREE)
+        delete_pods(*THREE)
     api.serve_dns({pod_host(ordinal): release.addresses()[THREE[ordinal - 1]] for ordinal in range(3)})
     for name in THREE:
         eventually(f"{name} reaches the wrong node", lambda: "tried to reach node" in kubectl("logs", name))
@@ -388,7 +393,7 @@ def test_evictions_and_a_reinstallation(api, release):
 
     writer = Writer(release)
     with load(release, [writer]), release.replacing(THREE):
-        kubectl("delete", "pod", *THREE)
+        delete_pods(*THREE)
     uninstall()
     assert "belong to a cluster of 3 nodes" in release.deploy("--set=replicas=1", fails=True)
     release.install()
@@ -403,7 +408,7 @@ def test_enabling_tls_and_changes_with_tls(api, release, tmp_path):
     with release.replacing(THREE):
         with release.replacing([PODS[2]], ready=False):
             notes = release.deploy(**example("TLS"))
-        kubectl("delete", "pod", *PODS[:2])
+        delete_pods(*PODS[:2])
 
     with pytest.raises(redis.ConnectionError):
         release.connect(PODS[0]).ping()
