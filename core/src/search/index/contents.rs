@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use roaring::RoaringBitmap;
 use siphasher::sip::SipHasher13;
 
-use super::document::{Document, FieldContent, SKIPPED_FIELD, Status};
+use super::document::{Document, FieldContent, RemovedDocument, SKIPPED_FIELD, Status};
 use super::postings::Posting;
 use super::removed::RemovedDocuments;
 use super::sparse::{IdPool, SparseArray};
@@ -131,7 +131,7 @@ impl Contents {
             keys: Tree::default(),
             id_sets: Default::default(),
             words: Words::default(),
-            removed: RemovedDocuments::default(),
+            removed: RemovedDocuments::new(),
             numbers: Tree::default(),
             codes: codes.collect(),
             totals: Totals::default(),
@@ -178,10 +178,10 @@ impl Contents {
     /// Frees removed documents that were charged about `bytes`, and subtracts their charge.
     pub(super) fn free_removed(&mut self, schema: &Schema, bytes: &mut usize) {
         while *bytes > 0
-            && let Some((id, document, charge)) = self.removed.pop()
+            && let Some((id, document)) = self.removed.pop()
         {
-            *bytes = bytes.saturating_sub(charge);
-            self.free_document(schema, id, &document);
+            *bytes = bytes.saturating_sub(document.charge());
+            self.free_document(schema, id, &document.into_document());
         }
     }
 
@@ -285,7 +285,8 @@ impl Contents {
         }
         if let (Some(old), DocumentChange::Remove { first_revision }) = (&old, change) {
             if old.content_revision < first_revision {
-                self.removed.push(id, old.clone(), old.charge(schema).total() + retained.bytes());
+                let charge = old.charge(schema).total() + retained.bytes();
+                self.removed.push(id, RemovedDocument::new(old, charge));
             } else {
                 self.free_document(schema, id, old);
             }

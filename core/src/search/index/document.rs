@@ -76,6 +76,32 @@ impl AsRef<[u8]> for SharedKey {
     }
 }
 
+/// What is kept of a removed document until its postings are freed. A deletion is not charged for
+/// it, so it is smaller than the [`Document`] that it replaces.
+#[derive(Clone, Debug)]
+pub(super) struct RemovedDocument {
+    bytes: Rc<[u8]>,
+    key_length: u32,
+    charge: u32,
+}
+
+impl RemovedDocument {
+    /// `charge` is the memory that freeing the document returns, in bytes. It counts up to 4 GiB.
+    pub(super) fn new(document: &Document, charge: usize) -> Self {
+        let charge = charge.try_into().unwrap_or(u32::MAX);
+        Self { bytes: Rc::clone(&document.bytes), key_length: document.key_length, charge }
+    }
+
+    pub(super) const fn charge(&self) -> usize {
+        self.charge as usize
+    }
+
+    /// Returns the document without norms, revisions or a deadline.
+    pub(super) fn into_document(self) -> Document {
+        Document::from_bytes(self.bytes, self.key_length)
+    }
+}
+
 /// The memory that is charged for a document, in bytes. The real size depends on the ids of its
 /// words, so these are estimates from counts.
 #[derive(Clone, Copy, Default)]
@@ -128,9 +154,13 @@ impl Document {
         bytes.extend_from_slice(key);
         bytes.push(status as u8);
         fields.iter().for_each(|field| put_entry(&mut bytes, field));
+        Self::from_bytes(bytes.into(), key.len() as u32)
+    }
+
+    fn from_bytes(bytes: Rc<[u8]>, key_length: u32) -> Self {
         Self {
-            bytes: bytes.into(),
-            key_length: key.len() as u32,
+            bytes,
+            key_length,
             norms: Norms::default(),
             revision: 0,
             expires_at: 0,

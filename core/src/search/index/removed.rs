@@ -3,22 +3,24 @@
 //! Freeing those takes most of the time of a deletion, so each node does it later, in steps. Readers
 //! skip the postings, and the ids of the documents are not reused until then.
 
-use alloc::collections::BTreeMap;
-
 use roaring::RoaringBitmap;
 
 use super::DocumentId;
-use super::document::Document;
+use super::document::RemovedDocument;
+use super::sparse::SparseArray;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct RemovedDocuments {
-    /// Each document, with the memory that was charged for it.
-    documents: BTreeMap<DocumentId, (Document, usize)>,
+    documents: SparseArray<RemovedDocument>,
     ids: RoaringBitmap,
     bytes: usize,
 }
 
 impl RemovedDocuments {
+    pub(super) fn new() -> Self {
+        Self { documents: SparseArray::new(1), ids: RoaringBitmap::new(), bytes: 0 }
+    }
+
     pub(super) const fn ids(&self) -> &RoaringBitmap {
         &self.ids
     }
@@ -27,17 +29,19 @@ impl RemovedDocuments {
         self.bytes
     }
 
-    pub(super) fn push(&mut self, id: DocumentId, document: Document, bytes: usize) {
-        self.documents.insert(id, (document, bytes));
+    pub(super) fn push(&mut self, id: DocumentId, document: RemovedDocument) {
+        self.bytes += document.charge();
+        self.documents.set(id, &[document]);
         self.ids.insert(id);
-        self.bytes += bytes;
     }
 
-    /// Takes the document with the lowest id, and its charge.
-    pub(super) fn pop(&mut self) -> Option<(DocumentId, Document, usize)> {
-        let (id, (document, bytes)) = self.documents.pop_first()?;
+    /// Takes the document with the lowest id.
+    pub(super) fn pop(&mut self) -> Option<(DocumentId, RemovedDocument)> {
+        let id = self.ids.min()?;
+        let document = self.documents.get(id).expect("each id has a document")[0].clone();
+        self.documents.set(id, &[]);
         self.ids.remove(id);
-        self.bytes -= bytes;
-        Some((id, document, bytes))
+        self.bytes -= document.charge();
+        Some((id, document))
     }
 }
