@@ -87,7 +87,7 @@ impl Process for SystemProcess {
     }
 
     fn request_stop(&self) {
-        watchdog::STOP_CAUSE.get_or_init(|| StopCause::ShutdownNosave);
+        watchdog::record_stop_cause(StopCause::ShutdownNosave);
         if let Err(error) = kill_process(getpid(), Signal::TERM) {
             tracing::error!(
                 "cannot shut down, because sending SIGTERM to this process failed: {error}"
@@ -115,7 +115,7 @@ impl Process for SystemProcess {
     }
 
     fn stop_cause(&self) -> Option<StopCause> {
-        watchdog::STOP_CAUSE.get().copied()
+        watchdog::stop_cause()
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::DaemonError;
 use super::title::set_process_title;
-use super::watchdog::STOP_CAUSE;
+use super::watchdog::stop_cause;
 use crate::config::Config;
 
 /// Set in the environment of the background process.
@@ -76,7 +76,7 @@ fn server_command(arguments: &[String]) -> io::Result<Command> {
 /// Replaces this process with a new server that has these arguments. Returns only if that fails, or if
 /// a signal has asked the process to stop.
 pub(crate) fn restart_process(arguments: &[String]) -> io::Error {
-    if STOP_CAUSE.get().is_some() {
+    if stop_cause().is_some() {
         return io::ErrorKind::Interrupted.into();
     }
     server_command(arguments).map_or_else(|error| error, |mut command| command.exec())

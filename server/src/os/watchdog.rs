@@ -5,8 +5,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -31,8 +31,20 @@ const EXIT_TICKS_IF_SLOW: u64 = 2;
 const EXIT_TICKS: u64 = 8;
 
 static HAS_RECEIVED_SIGNAL: AtomicBool = AtomicBool::new(false);
-/// The first request to stop the process.
-pub(super) static STOP_CAUSE: OnceLock<StopCause> = OnceLock::new();
+static STOP_CAUSE: Mutex<Option<StopCause>> = Mutex::new(None);
+
+/// Returns why the process is stopping, if it is.
+pub(super) fn stop_cause() -> Option<StopCause> {
+    *STOP_CAUSE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Records a request to stop. The first one counts, but SHUTDOWN NOSAVE replaces a signal.
+pub(super) fn record_stop_cause(cause: StopCause) {
+    let mut recorded = STOP_CAUSE.lock().unwrap_or_else(PoisonError::into_inner);
+    if recorded.is_none() || cause == StopCause::ShutdownNosave {
+        *recorded = Some(cause);
+    }
+}
 
 /// Whether the watchdog has received SIGTERM or SIGINT.
 pub(super) fn has_received_signal() -> bool {
@@ -53,7 +65,7 @@ impl StopSignals {
             _ = terminate.recv() => StopCause::Terminate,
             _ = interrupt.recv() => StopCause::Interrupt,
         };
-        STOP_CAUSE.get_or_init(|| cause);
+        record_stop_cause(cause);
     }
 }
 
@@ -102,7 +114,7 @@ async fn watch(
         }
         ticks_since_signal = ticks_since_signal.map(|ticks| ticks + 1);
         let exit_ticks = if entry.is_slow() { EXIT_TICKS_IF_SLOW } else { EXIT_TICKS };
-        let may_exit = is_durable || STOP_CAUSE.get() == Some(&StopCause::ShutdownNosave);
+        let may_exit = is_durable || stop_cause() == Some(StopCause::ShutdownNosave);
         if let Some(position) =
             position.filter(|_| may_exit && ticks_since_signal >= Some(exit_ticks))
         {

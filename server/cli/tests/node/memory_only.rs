@@ -44,17 +44,23 @@ fn long_final_save_waits_for_a_slow_script() {
 #[test]
 #[ignore = "long"]
 fn long_shutdown_nosave_does_not_wait_for_a_slow_script() {
-    let (dir, logs) = (TempDir::new(), TempDir::new());
-    let log = logs.path().join("log");
-    let flags = ["--logfile", &log.display().to_string()];
-    let mut node = Node::start(dir.path(), &[&OFF[..], &flags].concat());
-    let (mut client, mut other) = (node.client(), node.client());
-    assert_replies(&mut client, &[("CONFIG SET script-instructions-max 50000000000", "OK")]);
-    other.send_raw(b"EVAL 'while true do end' 0\r\n").expect("the request is sent");
-    wait_for_log(&log, "Slow script detected");
-    client.send_raw(b"SHUTDOWN NOSAVE\r\n").expect("the request is sent");
-    wait_for_log(&log, "Nothing is saved");
-    assert_eq!(node.exit_code(), Some(1));
+    for follows_signal in [false, true] {
+        let (dir, logs) = (TempDir::new(), TempDir::new());
+        let log = logs.path().join("log");
+        let flags = ["--logfile", &log.display().to_string()];
+        let mut node = Node::start(dir.path(), &[&OFF[..], &flags].concat());
+        let (mut client, mut other) = (node.client(), node.client());
+        assert_replies(&mut client, &[("CONFIG SET script-instructions-max 50000000000", "OK")]);
+        other.send_raw(b"EVAL 'while true do end' 0\r\n").expect("the request is sent");
+        wait_for_log(&log, "Slow script detected");
+        if follows_signal {
+            node.signal("TERM");
+            wait_for_log(&log, "still shutting down");
+        }
+        client.send_raw(b"SHUTDOWN NOSAVE\r\n").expect("the request is sent");
+        wait_for_log(&log, "Nothing is saved");
+        assert_eq!(node.exit_code(), Some(1));
+    }
 }
 
 /// The node runs even if its directory cannot be created (not even by root), and logs that
