@@ -102,6 +102,9 @@ pub struct Copier {
     source_shards: SourceShards,
     /// Whether [`Self::hold_slots`] has begun the load.
     holds_slots: bool,
+    /// Whether an earlier load had not ended when this one began. Beginning a load removes the
+    /// target's warning of an interrupted one.
+    follows_unfinished_load: bool,
     packer: KeyPacker,
     /// The commands to run after the last key, each with its database.
     deferred: Vec<(u64, Argv)>,
@@ -126,6 +129,7 @@ impl Copier {
             filter: None,
             source_shards: SourceShards::default(),
             holds_slots: false,
+            follows_unfinished_load: false,
             packer: KeyPacker::default(),
             deferred: Vec::new(),
             deferred_indexes: Vec::new(),
@@ -275,11 +279,15 @@ impl Copier {
     }
 
     /// Ends a load that has written nothing, so that the target does not warn of an interrupted one.
+    /// After an unfinished load, it leaves the load to be interrupted, which restores the warning.
     pub async fn cancel(&mut self) {
         let has_begun =
             std::mem::take(&mut self.holds_slots) | std::mem::take(&mut self.stats.has_started);
         // LOAD END would also end a load that another tool has begun since.
-        if has_begun && matches!(self.has_lost_load().await, Ok(false)) {
+        if has_begun
+            && !self.follows_unfinished_load
+            && matches!(self.has_lost_load().await, Ok(false))
+        {
             drop(self.query(&[b"LOAD", b"END"]).await); // the load also ends with the connection
         }
     }
@@ -328,6 +336,7 @@ impl Copier {
             attempts += u32::from(matches!(self.status().await?.text("phase"), "running" | "none"));
             wait_for_expiry_times(started).await?;
         }
+        self.follows_unfinished_load = self.status.has_unfinished_load();
         Ok(())
     }
 

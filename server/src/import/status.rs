@@ -74,9 +74,9 @@ impl TargetStatus {
         self.text("has-had-keys") == "no" && self.text("has-users") == "no"
     }
 
-    /// Returns whether the target warns that its last load was interrupted.
-    pub fn has_interrupted_load(&self) -> bool {
-        self.text("phase") == "interrupted"
+    /// Returns whether the target's last load is running or was interrupted.
+    pub(super) fn has_unfinished_load(&self) -> bool {
+        matches!(self.text("phase"), "running" | "interrupted")
     }
 
     /// Returns whether the target's policy allows eviction.

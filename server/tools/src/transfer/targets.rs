@@ -130,13 +130,10 @@ impl<'a> Load<'a> {
         Ok(())
     }
 
-    /// Ends a load that has written nothing, so that only the targets that warned of an interrupted
-    /// load before still do.
+    /// Ends a load that has written nothing. See [`Copier::cancel`].
     pub(super) async fn cancel(&mut self) {
-        for (target, copier) in self.targets.iter().zip(&mut self.copiers) {
-            if !target.status.has_interrupted_load() {
-                copier.cancel().await;
-            }
+        for copier in &mut self.copiers {
+            copier.cancel().await;
         }
     }
 
