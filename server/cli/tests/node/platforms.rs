@@ -3,7 +3,7 @@
 
 use std::env;
 
-use redis::{Connection, Value};
+use redis::{Client, Connection, Value};
 use steadfast_core::txn::Handler;
 use steadfast_generate::{Argv, GeneratorRng, Step, lua_program, step};
 
@@ -15,11 +15,14 @@ const DIMENSIONS: usize = 67;
 const METRICS: [&str; 3] = ["L2", "IP", "COSINE"];
 
 /// Sends commands to one node, and compares the replies of all nodes to reads.
-struct Clients(Vec<Connection>);
+struct Clients {
+    connections: Vec<Connection>,
+    first_node: Client,
+}
 
 impl Clients {
     fn call(&mut self, node: usize, argv: &[Vec<u8>]) -> Value {
-        let connection = &mut self.0[node];
+        let connection = &mut self.connections[node];
         let request = redis::Cmd::new().arg(argv).get_packed_command();
         connection.send_packed_command(&request).expect("the node is running");
         connection.recv_response().expect("the node is running")
@@ -31,7 +34,7 @@ impl Clients {
 
     fn compare(&mut self, argv: &[Vec<u8>]) -> Value {
         let expected = self.call(0, argv).extract_error().expect("the command is valid");
-        for node in 1..self.0.len() {
+        for node in 1..self.connections.len() {
             assert_eq!(self.call(node, argv), expected, "node {}", node + 1);
         }
         expected
@@ -46,7 +49,12 @@ impl Clients {
              return result[1]"
         );
         let argv = [&["EVAL".into(), script.into()], arguments].concat();
-        matches!(self.call(0, &argv), Value::Int(_))
+        let reply = self.call(0, &argv);
+        // The node closes the connection of a script that has reached a limit.
+        if matches!(reply, Value::ServerError(_)) {
+            self.connections[0] = self.first_node.get_connection().expect("the node is running");
+        }
+        matches!(reply, Value::Int(_))
     }
 
     /// Returns whether the step was a read that succeeded.
@@ -132,9 +140,12 @@ fn long_nodes_of_different_platforms_have_equal_digests() {
         cluster.nodes.iter().zip(["x86_64", "x86_64", "aarch64"]).map(|(node, machine)| {
             drop(node.client());
             assert!(node.info("os").is_some_and(|os| os.ends_with(machine)), "expected {machine}");
-            redis::Client::open(("127.0.0.1", node.port))?.get_connection()
+            Client::open(("127.0.0.1", node.port))?.get_connection()
         });
-    let mut clients = Clients(connections.collect::<Result<_, _>>().expect("the nodes are ready"));
+    let mut clients = Clients {
+        connections: connections.collect::<Result<_, _>>().expect("the nodes are ready"),
+        first_node: Client::open(("127.0.0.1", cluster.nodes[0].port)).expect("a valid address"),
+    };
     // A diverged node repairs itself, so equal digests alone would prove nothing.
     let assert_never_diverged = |round| {
         cluster.assert_equal();
