@@ -117,7 +117,18 @@ pub(super) fn swarm(seed: u64) -> Plan {
         let timeouts = (1..=plan.nodes()).map(|id| (id, rng.pick(&[200, 300, 600, 900])));
         plan.header.failover_timeouts_ms = timeouts.collect();
     }
+    if has_faults && plan.nodes() > 1 && plan.header.abandoned.is_empty() && rng.chance(5) {
+        restart_leader_behind_slow_link(&mut plan, rng.between(FORMED_MS, 9000));
+    }
     plan
+}
+
+/// Restarts the leader while its messages are queued on the slow link of a follower. The new process
+/// then connects before the stream of the old one has ended, which independent faults seldom cause.
+fn restart_leader_behind_slow_link(plan: &mut Plan, at: u64) {
+    let (scope, impairment) = (StreamScope::Peers, Impairment::Rate(5_000));
+    plan.add_fault(at, 2000, Fault::Streams { node: Target::Follower, scope, impairment });
+    plan.add_fault(at + 800, 20, Fault::Kill { node: Target::Leader });
 }
 
 /// Returns a plan in which one node of a full cluster restarts with too little memory. Later,
