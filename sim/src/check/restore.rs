@@ -63,9 +63,18 @@ pub fn check_backup(
     let now_ms = restored.last_stamp().wall_ms();
     let is_compared = |(name, _): &(Vec<u8>, Item)| !is_smaller || name != b"maxmemory";
     let all = |it| contents(it, now_ms).into_iter().chain(metadata(it).filter(is_compared));
-    let expected = all(source).chain(queues).filter(|(item, _)| !left_out.contains(&name_of(item)));
-    let result = compare(&expected.collect(), &all(restored).collect());
+    let loaded = all(source).chain(queues).filter(|(item, _)| !left_out.contains(&name_of(item)));
+    let mut expected = empty_feed_streams(source);
+    expected.extend(loaded);
+    let result = compare(&expected, &all(restored).collect());
     result.and_then(|()| check_total(stats, keys)).err().map(|text| Violation::new("backup", text))
+}
+
+/// Returns an empty stream for each feed. `FEED SET` creates one if the load has left the stream out.
+fn empty_feed_streams(state: &StateMachine) -> Items {
+    let feeds = state.definitions().filter(|(_, command)| command[0] == b"FEED");
+    let empty = Item { value: Vec::new(), deadline: None };
+    feeds.map(|(_, command)| (command[2].clone(), empty.clone())).collect()
 }
 
 /// The states around an undo, and its report.

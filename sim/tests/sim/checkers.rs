@@ -9,11 +9,12 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{self, BatchPart, UnblockMode};
 use steadfast_core::machine::control::{Control, KeyList};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
+use steadfast_server::import::report::{self, ImportStats, LeftOut};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_sim::base::rng::SimRng;
 use steadfast_sim::check::log_time::ClockModel;
 use steadfast_sim::check::observer::LogRecord;
-use steadfast_sim::check::{CheckerResults, departures, final_state, log};
+use steadfast_sim::check::{CheckerResults, departures, final_state, log, restore};
 use steadfast_sim::history::value::{Value, argv, code};
 use steadfast_sim::history::{ConnectionId, Operation, Outcome, Request};
 use steadfast_sim::model::{Item, Model, scripts};
@@ -720,4 +721,32 @@ fn model_ignores_a_late_eviction() {
         log.replayed().items_at(u64::MAX).len()
     };
     assert_eq!([1000, 999].map(keys_after_eviction), [0, 1]);
+}
+
+/// Regression test for swarm seed 1910, in which a smaller node had no room for the stream of a feed.
+#[test]
+fn feed_whose_stream_is_left_out_must_be_empty() {
+    let with_feed = |commands: &[Request]| {
+        let mut log = TestLog::new();
+        log.request(1, &Request::command([b"FEED", b"SET", b"feed", b"CHANNELS", b"*"]));
+        commands.iter().for_each(|command| drop(log.request(1, command)));
+        log
+    };
+    let publish = [Request::command([b"PUBLISH", b"news", b"1"])];
+    let source = with_feed(&publish);
+    let is_accepted = |restored: TestLog, is_left_out: bool| {
+        let mut stats = ImportStats::default();
+        if is_left_out {
+            let stream = report::KeyList { count: 1, names: vec![(0, "feed".to_owned())] };
+            stats.left_out.insert(LeftOut::NoRoom, stream);
+        } else {
+            stats.keys = 1;
+        }
+        restore::check_backup(&source.records, &source.machine, &restored.machine, &stats, true)
+            .is_none()
+    };
+    assert!(is_accepted(with_feed(&[]), true));
+    assert!(is_accepted(with_feed(&publish), false));
+    assert!(!is_accepted(with_feed(&[]), false), "the report hides a loss");
+    assert!(!is_accepted(with_feed(&publish), true), "the report names a restored key");
 }
