@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::harness::{Node, TempDir, query, steadfast};
+use crate::harness::{Node, TempDir, copy_dir, query, steadfast};
 use crate::recover::corrupt;
 
 /// Runs a tool with `path` as its last argument, and checks its exit code and its output.
@@ -91,10 +91,7 @@ fn incomplete_copies_and_damaged_small_files_are_rejected() {
         }
         node.signal(signal);
         node.exit_code();
-        for file in files(dir.path(), "").into_iter().filter(|it| it.is_file()) {
-            let to = copy.path().join(file.file_name().expect("a file has a name"));
-            fs::copy(file, to).expect("the directory is writable");
-        }
+        copy_dir(dir.path(), copy.path());
         for name in ["origin", "end-of-log"] {
             for file in files(dir.path(), name) {
                 assert_damage_is_found(dir.path(), &file, "DAMAGED");

@@ -1,7 +1,6 @@
 //! Tests on three-node clusters of real processes: failover without client errors, the errors
 //! returned by a node in a minority, and bootstrapping only once.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, thread};
 
@@ -9,7 +8,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Disk as _;
 use steadfast_server::os::FileDisk;
 
-use crate::harness::{Client, Node, TempDir, free_port, query, wait_for, wait_for_log};
+use crate::harness::{Client, Node, TempDir, copy_dir, free_port, query, wait_for, wait_for_log};
 use crate::three_nodes::{Cluster, increment_until_stopped};
 
 #[test]
@@ -277,9 +276,7 @@ fn plain_copies_beside_a_cluster_change_neither_its_addresses_nor_its_users() {
     };
     let start_copy = |id: usize, name: &str, addresses: &[String; 3], expected: &str| {
         let [path, log] = ["data", "log"].map(|it| dir.path().join(format!("{name}{id}-{it}")));
-        let copied =
-            Command::new("cp").arg("-R").args([cluster.dirs[id - 1].path(), &path]).status();
-        assert!(copied.expect("cp runs").success());
+        copy_dir(cluster.dirs[id - 1].path(), &path);
         let [first, second, third] = addresses;
         let (members, log) = (format!("1={first},2={second},3={third}"), log.display().to_string());
         let flags = format!(

@@ -103,6 +103,20 @@ impl Drop for TempDir {
     }
 }
 
+/// Copies the contents of the directory `from` into `to`, which is created if necessary.
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("create directory");
+    for entry in fs::read_dir(from).expect("list directory") {
+        let name = entry.expect("list directory").file_name();
+        let (from, to) = (from.join(&name), to.join(&name));
+        if from.is_dir() {
+            copy_dir(&from, &to);
+        } else {
+            fs::copy(from, to).expect("copy file");
+        }
+    }
+}
+
 /// Returns a command that runs the `steadfast` binary with `arguments`.
 pub(crate) fn steadfast(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_steadfast"));

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::harness::{Client, Node, TempDir, query, startup_error, steadfast};
+use crate::harness::{Client, Node, TempDir, copy_dir, query, startup_error, steadfast};
 use crate::migration::{rdb, write_with_mtime};
 use crate::rdb_saves::{assert_replies, contains, directory_with};
 use crate::three_nodes::Cluster;
@@ -139,11 +139,7 @@ fn copy_starts_regardless_of_when_its_dump_was_read() {
     node.kill();
     let copy_with = |dump: &[u8], list: &[u8]| {
         let copy = TempDir::new();
-        let entries = fs::read_dir(dir.path()).expect("the directory exists").flatten();
-        for file in entries.filter(|entry| entry.path().is_file()) {
-            fs::copy(file.path(), copy.path().join(file.file_name()))
-                .expect("the file is readable");
-        }
+        copy_dir(dir.path(), copy.path());
         fs::write(copy.path().join("dump.rdb"), dump).expect("the directory is writable");
         fs::write(copy.path().join("redis-files"), list).expect("the directory is writable");
         copy

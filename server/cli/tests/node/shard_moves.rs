@@ -8,7 +8,7 @@ use redis::Commands as _;
 use redis::cluster::ClusterClient;
 use steadfast_core::shard::{Layout, tag_for_slot};
 
-use crate::harness::{Client, next_reply, query, wait_for};
+use crate::harness::{Client, copy_dir, next_reply, query, wait_for};
 use crate::shards::{Shards, inspect_shards};
 
 fn layout(client: &mut Client) -> Layout {
@@ -173,9 +173,7 @@ fn shard_that_starts_from_an_old_copy_gives_up_the_slots_that_have_moved() {
         (shards.key(0, "k"), ["a1", "copy"].map(|it| shards.dir.path().join(it)));
     assert_eq!(query(&mut shards.client(0), &format!("SET {key} old")), "OK");
     shards.nodes[0][0].kill();
-    assert!(
-        std::process::Command::new("cp").arg("-R").args([&dir, &copy]).status().unwrap().success()
-    );
+    copy_dir(&dir, &copy);
     shards.nodes[0][0].restart();
     move_slots(&mut shards.client(0), "b 0");
 

@@ -1,11 +1,10 @@
 //! Shards that are copied, lost and replaced.
 
 use std::fs;
-use std::process::Command;
 
 use steadfast_core::shard::Layout;
 
-use crate::harness::{Node, TempDir, free_port, query, wait_for, wait_for_log};
+use crate::harness::{Node, TempDir, copy_dir, free_port, query, wait_for, wait_for_log};
 use crate::shard_tools::{check, create, run, start_shard, start_shard_with};
 use crate::shards::{SECRET, Shards, inspect_shards};
 
@@ -36,9 +35,8 @@ fn path_of(shards: &Shards) -> String {
     shards.dir.path().display().to_string()
 }
 
-fn copy_dir(shards: &Shards, from: &str, to: &str) {
-    let paths = [from, to].map(|name| shards.dir.path().join(name));
-    assert!(Command::new("cp").arg("-R").args(paths).status().expect("cp runs").success());
+fn copy_node_dir(shards: &Shards, from: &str, to: &str) {
+    copy_dir(&shards.dir.path().join(from), &shards.dir.path().join(to));
 }
 
 /// Recovers a running or stopped node's current state into the directory `to`.
@@ -113,7 +111,7 @@ fn plain_copy_changes_neither_addresses_nor_settings() {
     let mut shards = Shards::start(2, 1, &[]);
     for (shard, name) in ["a", "b"].into_iter().enumerate() {
         let (dir, log) = (format!("copy-{name}"), format!("{}/{name}.log", path_of(&shards)));
-        copy_dir(&shards, &format!("{name}1"), &dir);
+        copy_node_dir(&shards, &format!("{name}1"), &dir);
         let flags = ["--maxmemory-policy", "allkeys-lfu", "--logfile", &log];
         let _copy = start_shard_with(&shards, name, &dir, &flags);
         wait_for_log(&log, "this node may be a copy");
@@ -241,7 +239,7 @@ fn grown_deployment() -> (Shards, [Node; 2]) {
     let (mut a, dir) = (shards.nodes[0].remove(0), path_of(&shards));
     assert_eq!([ask(&a, "SET foo old"), ask(&a, "ACL SETUSER revoked")], ["OK"; 2]);
     check(None, &format!("archive --dir {dir}/a1 --to {dir}/old --once"), 0, "");
-    copy_dir(&shards, "a1", "copy");
+    copy_node_dir(&shards, "a1", "copy");
     let b = start_shard(&shards, "b", "b1");
     drop(b.client());
     check(Some(&a), &format!("shard add b=127.0.0.1:{}", b.port), 0, "has joined");
