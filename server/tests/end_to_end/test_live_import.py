@@ -89,7 +89,10 @@ def test_cluster_is_followed_through_broken_connections(redis_cluster, follow, n
 
     def write(index):
         transaction = clients[index].pipeline().incr(f"{TAGS[index]}count").set(f"{TAGS[index]}padding", "x" * 20_000)
-        transaction.rpush(f"{TAGS[index]}list", index).execute()
+        count, *_ = transaction.rpush(f"{TAGS[index]}list", index).execute()
+        # Redis can write faster than the importer, and drops a replica that is 256 MB behind. This keeps the distance at about 40 MB.
+        if count % 2000 == 0:
+            clients[index].wait(1, 60_000)
 
     for client in clients:
         client.config_set("repl-backlog-size", "256mb")
