@@ -84,6 +84,13 @@ fn recovered_shards_agree_on_their_slots() {
     assert_eq!(simulate(&plan, None).violations, []);
 }
 
+/// At the outage, a shard has stored the entry that commits a batch, but has not applied it. The target
+/// is then given up, and the keys of the batch are lost with it.
+#[test]
+fn entry_that_is_stored_before_an_outage_commits_its_batch() {
+    assert_eq!(run_scenario("shard-recovery", 1_799_139_314_922, None).violations, []);
+}
+
 #[test]
 fn failovers_are_fast_safe_and_necessary() {
     for scenario in ["failover", "reset-in-lease", "throttled", "slow-syncs"] {

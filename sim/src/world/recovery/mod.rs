@@ -21,6 +21,7 @@ use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::shard::{BatchPhase, Layout};
 use steadfast_replication::storage::{LogConfig, create};
+use steadfast_server::replica::sandbox::LuaSandbox;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
@@ -88,11 +89,25 @@ impl World<'_> {
 
 /// One shard before and after the outage.
 struct ShardStates {
-    /// The state at the outage.
+    /// The state at the outage. For a shard that is not lost, see also `apply_stored_entries`.
     last: StateMachine,
     remedy: Option<Remedy>,
     /// If the shard is recovered, its new state, and when that was current.
     recovered: Option<(StateMachine, Duration)>,
+}
+
+impl ShardStates {
+    /// Adds to `last` the entries that the shard had stored before the outage, and has applied only after
+    /// its restart. `log` is that of the second world, where every new entry has a higher term.
+    fn apply_stored_entries(&mut self, log: &BTreeMap<u64, LogRecord>) {
+        let end = self.last.applied_index();
+        let term = log.get(&end).map(|it| it.term);
+        for (index, record) in log.range(end + 1..).take_while(|(_, it)| Some(it.term) == term) {
+            let applied =
+                self.last.apply(*index, &record.payload, &mut LuaSandbox::default(), &mut ());
+            applied.expect("a node has applied this entry");
+        }
+    }
 }
 
 /// What the world and the tasks of its client share.
@@ -328,7 +343,11 @@ impl SecondWorld<'_> {
         for number in self.numbers(Role::Member) {
             let group = &self.world.groups[number];
             let observations = &mut *group.observations.borrow_mut();
-            let reused = check_revision(observations, self.groups[number].shard, &self.shards);
+            let SecondGroup { shard, disks, .. } = self.groups[number];
+            if disks == Disks::Kept {
+                self.shards[shard].apply_stored_entries(&observations.log);
+            }
+            let reused = check_revision(observations, shard, &self.shards);
             found.extend(group.label(observations.violations.drain(..).chain(reused)));
         }
         let reply = self.progress.search.take();
