@@ -17,6 +17,8 @@ use crate::base::Violation;
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// A node counts as serving for this long after it has completed a write.
 const SERVING_FOR: Duration = Duration::from_millis(1500);
+/// A node that completes no write for this long has stalled, because its own client writes every 400 ms.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// How long a node may take to react to its own condition.
 const REACTION_TIME: Duration = Duration::from_secs(5);
 /// How long a slow cluster may take to elect a leader and complete a write.
@@ -129,15 +131,29 @@ fn check_client(
     client: usize,
     limit: Duration,
 ) -> impl Iterator<Item = Violation> {
+    let moves = moves_to_failing_nodes(samples, client);
     let last_write = move |sample: &Sample| {
+        let moves = moves.partition_point(|at| *at <= sample.at);
         (sample.majority_serves() && !sample.node_of(client).is_exempt)
-            .then_some(sample.clients[client].last_write)
+            .then_some((sample.clients[client].last_write, moves))
     };
     periods(samples, limit, last_write).map(move |period| {
         let (node, span) = (period[period.len() / 2].clients[client].node, span(period));
         let text = format!("a majority served, but a client of n{node} completed no write {span}");
         Violation::new("client-progress", text)
     })
+}
+
+/// Returns the times at which a client moved to a node that had stalled, but was still ready. Such a node
+/// accepts the client's write, so the wait begins again. `readiness` limits how long it may stay ready.
+fn moves_to_failing_nodes(samples: &[Sample], client: usize) -> Vec<Duration> {
+    let stays = samples.chunk_by(|one, next| one.clients[client].node == next.clients[client].node);
+    let is_failing = |stay: &&[Sample]| {
+        let (arrival, node) = (stay[0].at, stay[0].node_of(client));
+        let later = stay.iter().find(|sample| sample.at >= arrival + STALLED_AFTER);
+        node.is_ready && later.is_some_and(|it| it.node_of(client).last_write == node.last_write)
+    };
+    stays.skip(1).filter(is_failing).map(|stay| stay[0].at).collect()
 }
 
 fn check_outages(samples: &[Sample]) -> impl Iterator<Item = Violation> {
@@ -215,6 +231,28 @@ mod tests {
         assert_eq!(stalled(6, 1, false), ["client-progress"]);
         assert!(stalled(5, 1, false).is_empty());
         assert!(stalled(6, 2, false).is_empty() && stalled(6, 1, true).is_empty());
+    }
+
+    #[test]
+    fn wait_begins_again_only_on_a_node_that_has_stalled_but_is_still_ready() {
+        let moved = |seconds, has_stalled, is_ready| {
+            found(seconds, |sample| {
+                sample.clients[0].last_write = Duration::ZERO;
+                let second = sample.at.as_secs();
+                if second < 14 {
+                    return stop_serving(&mut sample.nodes[..1]);
+                }
+                sample.clients[0].node = 2;
+                if has_stalled {
+                    stop_serving(&mut sample.nodes[1..2]);
+                    sample.nodes[1].is_ready = is_ready && second < 17;
+                }
+            })
+        };
+        assert!(moved(9, true, true).is_empty());
+        for violations in [moved(10, true, true), moved(6, true, false), moved(6, false, true)] {
+            assert_eq!(violations, ["client-progress"]);
+        }
     }
 
     #[test]
