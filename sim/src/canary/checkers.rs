@@ -183,7 +183,8 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker(
         "client-progress",
         "While a majority serves, a client completes a write within five seconds, or soon after \
-         `request-timeout` if that is longer.",
+         `request-timeout` if that is longer. The limit begins again if the client moves to a node \
+         that has just failed and is still ready.",
     ),
     checker("readiness", "A node that completes no write for five seconds fails `/readyz`."),
     checker(
@@ -205,7 +206,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
         "backup",
         "A backup from the middle of the run restores to a new node with equal keys, expiry \
          times, settings, queue rules, feeds and indexes. A smaller node lacks exactly the keys \
-         that the tool reports.",
+         that the tool reports, but has an empty stream for each feed among them.",
     ),
     checker(
         "undo",

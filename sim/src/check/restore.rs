@@ -65,6 +65,11 @@ pub fn check_backup(
     let all = |it| contents(it, now_ms).into_iter().chain(metadata(it).filter(is_compared));
     let loaded = all(source).chain(queues).filter(|(item, _)| !left_out.contains(&name_of(item)));
     let mut expected = empty_feed_streams(source);
+    let has_wrong_type =
+        |key: &&Vec<u8>| left_out.contains(&name_of(key)) && !is_stream(restored, key);
+    if let Some(key) = expected.keys().find(has_wrong_type) {
+        return Some(Violation::new("backup", format!("the feed {} has no stream", name_of(key))));
+    }
     expected.extend(loaded);
     let result = compare(&expected, &all(restored).collect());
     result.and_then(|()| check_total(stats, keys)).err().map(|text| Violation::new("backup", text))
@@ -247,13 +252,20 @@ fn contents(machine: &StateMachine, now_ms: u64) -> Items {
     let (stamp, mut contents) = (machine.last_stamp(), Items::new());
     for (key, Item { value, deadline }) in final_state::items(machine) {
         let deadline = deadline.map(|ms| ms.saturating_add_signed(stamp.wall_offset.0));
-        let is_stream = machine.key_usage(0, &key).type_name == Some(TypeName::Stream);
-        let value = if is_stream { elements(machine, &key).join(", ").into_bytes() } else { value };
+        let value = if is_stream(machine, &key) {
+            elements(machine, &key).join(", ").into_bytes()
+        } else {
+            value
+        };
         if deadline.is_none_or(|ms| ms > now_ms) {
             contents.insert(key, Item { value, deadline });
         }
     }
     contents
+}
+
+fn is_stream(machine: &StateMachine, key: &[u8]) -> bool {
+    machine.key_usage(0, key).type_name == Some(TypeName::Stream)
 }
 
 /// Returns an item for each replicated setting, queue rule, feed and index.

@@ -19,6 +19,8 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 const SERVING_FOR: Duration = Duration::from_millis(1500);
 /// A node that completes no write for this long has stalled, because its own client writes every 400 ms.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// A node that has completed no write for this long must no longer hold up a client that moves to it.
+const FAULT_NOTICED_AFTER: Duration = Duration::from_secs(3);
 /// How long a node may take to react to its own condition.
 const REACTION_TIME: Duration = Duration::from_secs(5);
 /// How long a slow cluster may take to elect a leader and complete a write.
@@ -144,14 +146,18 @@ fn check_client(
     })
 }
 
-/// Returns the times at which a client moved to a node that had stalled, but was still ready. Such a node
-/// accepts the client's write, so the wait begins again. `readiness` limits how long it may stay ready.
+/// Returns the times at which a client moved to a node that a fault had just stalled, and that was still
+/// ready. Such a node accepts the client's write, so the wait begins again.
 fn moves_to_failing_nodes(samples: &[Sample], client: usize) -> Vec<Duration> {
     let stays = samples.chunk_by(|one, next| one.clients[client].node == next.clients[client].node);
     let is_failing = |stay: &&[Sample]| {
         let (arrival, node) = (stay[0].at, stay[0].node_of(client));
         let later = stay.iter().find(|sample| sample.at >= arrival + STALLED_AFTER);
-        node.is_ready && later.is_some_and(|it| it.node_of(client).last_write == node.last_write)
+        let has_stalled =
+            |later: &NodeSample| !later.should_serve && later.last_write == node.last_write;
+        node.is_ready
+            && arrival < node.last_write + FAULT_NOTICED_AFTER
+            && later.is_some_and(|sample| has_stalled(sample.node_of(client)))
     };
     stays.skip(1).filter(is_failing).map(|stay| stay[0].at).collect()
 }
@@ -234,8 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn wait_begins_again_only_on_a_node_that_has_stalled_but_is_still_ready() {
-        let moved = |seconds, has_stalled, is_ready| {
+    fn wait_begins_again_only_on_a_node_that_has_just_failed() {
+        // The client moves to node 2 in second 14.
+        let moved = |seconds, change: fn(&mut NodeSample, Duration)| {
             found(seconds, |sample| {
                 sample.clients[0].last_write = Duration::ZERO;
                 let second = sample.at.as_secs();
@@ -243,15 +250,21 @@ mod tests {
                     return stop_serving(&mut sample.nodes[..1]);
                 }
                 sample.clients[0].node = 2;
-                if has_stalled {
-                    stop_serving(&mut sample.nodes[1..2]);
-                    sample.nodes[1].is_ready = is_ready && second < 17;
-                }
+                let node = &mut sample.nodes[1];
+                node.last_write = Duration::from_secs(12);
+                (node.should_serve, node.is_ready) = (false, second < 17);
+                change(node, sample.at);
             })
         };
-        assert!(moved(9, true, true).is_empty());
-        for violations in [moved(10, true, true), moved(6, true, false), moved(6, false, true)] {
-            assert_eq!(violations, ["client-progress"]);
+        assert!(moved(9, |_, _| ()).is_empty());
+        for (case, violations) in [
+            ("the new limit has passed", moved(10, |_, _| ())),
+            ("not ready", moved(6, |node, _| node.is_ready = false)),
+            ("serving", moved(6, |node, now| node.last_write = now)),
+            ("only slow", moved(6, |node, _| node.should_serve = true)),
+            ("failed earlier", moved(6, |node, _| node.last_write = Duration::from_secs(11))),
+        ] {
+            assert_eq!(violations, ["client-progress"], "{case}");
         }
     }
 

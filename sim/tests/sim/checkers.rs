@@ -749,4 +749,6 @@ fn feed_whose_stream_is_left_out_must_be_empty() {
     assert!(is_accepted(with_feed(&publish), false));
     assert!(!is_accepted(with_feed(&[]), false), "the report hides a loss");
     assert!(!is_accepted(with_feed(&publish), true), "the report names a restored key");
+    let empty_string = [Request::command([&b"SET"[..], b"feed", b""])];
+    assert!(!is_accepted(with_feed(&empty_string), true), "the key is not a stream");
 }

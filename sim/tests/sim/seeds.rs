@@ -91,6 +91,13 @@ fn entry_that_is_stored_before_an_outage_commits_its_batch() {
     assert_eq!(run_scenario("shard-recovery", 1_799_139_314_922, None).violations, []);
 }
 
+/// A write times out on a node that is cut off. Its client moves to the leader, which has just been cut
+/// off too, and waits again.
+#[test]
+fn client_may_wait_on_two_failing_nodes_in_a_row() {
+    assert_eq!(run_scenario("moves", 1_799_142_087_468, None).violations, []);
+}
+
 #[test]
 fn failovers_are_fast_safe_and_necessary() {
     for scenario in ["failover", "reset-in-lease", "throttled", "slow-syncs"] {
