@@ -205,17 +205,19 @@ pub(crate) struct Response {
     /// Set if a step of a move has failed.
     #[prost(enumeration = "MoveFailure", optional, tag = "6")]
     failure: Option<i32>,
+    /// After a change, the names of the shards in the order of the layout, including removed ones.
+    #[prost(string, repeated, tag = "7")]
+    pub(crate) shard_names: Vec<String>,
 }
 
 impl Response {
     /// Creates the response to a change, whose reply is `OK`, an integer or an error.
-    pub(crate) fn from_reply(reply: &Reply<'_>, version: u64) -> Self {
+    pub(crate) fn from_reply(reply: &Reply<'_>, version: u64, shard_names: Vec<String>) -> Self {
+        let response = Self { version, shard_names, ..Self::default() };
         match reply {
-            Reply::Error(error) => {
-                Self { error: error.text().to_vec(), version, ..Self::default() }
-            }
-            Reply::Int(integer) => Self { integer: Some(*integer), version, ..Self::default() },
-            _ => Self { version, ..Self::default() },
+            Reply::Error(error) => Self { error: error.text().to_vec(), ..response },
+            Reply::Int(integer) => Self { integer: Some(*integer), ..response },
+            _ => response,
         }
     }
 

@@ -228,8 +228,8 @@ pub const CHECKERS: &[CheckerSpec] = &[
     checker(
         "definitions",
         "Once a change to a user, a setting or a queue rule is acknowledged, it holds on every \
-         shard. A shard that is being added needs it only before it serves a slot. A rejected change \
-         holds on none. After the faults end, all shards have the same definitions.",
+         shard. A rejected change holds on none. After the faults end, all shards have the same \
+         definitions.",
     ),
     checker(
         "conservation",

@@ -98,6 +98,13 @@ fn client_may_wait_on_two_failing_nodes_in_a_row() {
     assert_eq!(run_scenario("moves", 1_799_142_087_468, None).violations, []);
 }
 
+/// A change of the definitions begins 2 ms after a shard has joined, on a gateway that does not know of
+/// that shard yet.
+#[test]
+fn change_waits_for_a_shard_that_has_just_joined() {
+    assert_eq!(run_scenario("moves", 1_799_148_273_786, None).violations, []);
+}
+
 #[test]
 fn failovers_are_fast_safe_and_necessary() {
     for scenario in ["failover", "reset-in-lease", "throttled", "slow-syncs"] {

@@ -176,13 +176,13 @@ impl ShardNode {
         let request_timeout = self.event_loop.borrow().config().request_timeout();
         let result = async {
             let response = self.commit(change, Instant::now() + request_timeout).await?;
-            let is_done = || self.shards_without(response.version).is_empty().then_some(());
+            let is_done = || self.unconfirmed_shards(&response).is_empty().then_some(());
             let confirmed = timeout(request_timeout, self.links.wait_for(is_done)).await;
             // An error also waits, because "Index already exists" must hold on all shards.
             let reply = response.to_reply();
             match confirmed {
                 Ok(()) => reply,
-                Err(_) => Err(unconfirmed(reply.err(), &self.shards_without(response.version))),
+                Err(_) => Err(unconfirmed(reply.err(), &self.unconfirmed_shards(&response))),
             }
         };
         let reply = result.await.unwrap_or_else(Reply::Error);
@@ -254,8 +254,9 @@ impl ShardNode {
         Err(CONFIGURATION_SHARD_UNAVAILABLE)
     }
 
-    /// Returns the names of the shards that are not known to have this version of the definitions.
-    fn shards_without(&self, version: u64) -> Vec<String> {
+    /// Returns the names of the shards that are not known to have the version in `response`.
+    fn unconfirmed_shards(&self, response: &Response) -> Vec<String> {
+        let version = response.version;
         self.with_layout(|layout| {
             let has_version = |at| match at {
                 _ if Some(at) == layout.local_index() => layout.version() >= version,
@@ -264,7 +265,9 @@ impl ShardNode {
                 _ => self.links.version_of(at) >= Some(version),
             };
             let missing = layout.members().filter(|at| !has_version(*at));
-            Some(missing.map(|at| layout.shards()[at].name.clone()).collect())
+            // This node may not know of the latest shards yet. They are at the end of the list.
+            let added = response.shard_names.iter().skip(layout.shards().len());
+            Some(missing.map(|at| &layout.shards()[at].name).chain(added).cloned().collect())
         })
         .unwrap_or_else(|| vec![self.event_loop.borrow().config().shard.name.clone()])
     }
@@ -396,6 +399,12 @@ impl ShardNode {
         self.with_layout(|layout| Some(layout.members().collect())).unwrap_or_default()
     }
 
+    /// Returns the names of all shards in the layout, including those that were removed.
+    fn shard_names(&self) -> Vec<String> {
+        self.with_layout(|layout| Some(layout.shards().iter().map(|it| it.name.clone()).collect()))
+            .unwrap_or_default()
+    }
+
     fn version(&self) -> u64 {
         self.with_layout(|layout| Some(layout.version())).unwrap_or(0)
     }
@@ -434,17 +443,19 @@ impl Receiver for ShardNode {
             let replica = &self.event_loop.borrow().replica;
             replica.check_health().is_ok() && replica.is_registered()
         };
-        let with_version = |reply: Reply<'_>| Some(Response::from_reply(&reply, self.version()));
+        let answer = |reply: Reply<'_>| {
+            Some(Response::from_reply(&reply, self.version(), self.shard_names()))
+        };
         match request {
             Request::Change(_) | Request::Configure(_) if !self.has_newest_definitions() => {
-                with_version(Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE))
+                answer(Reply::Error(CONFIGURATION_SHARD_UNAVAILABLE))
             }
             Request::Change(change) => {
-                with_version(reply_of(self.propose_command(&change, latest).await?))
+                answer(reply_of(self.propose_command(&change, latest).await?))
             }
-            Request::Configure(config) => with_version(reply_of(
-                self.propose_control(&Control::Configure(config), latest).await?,
-            )),
+            Request::Configure(config) => {
+                answer(reply_of(self.propose_control(&Control::Configure(config), latest).await?))
+            }
             Request::MoveStep(step) if !self.has_room_for(&step) => {
                 self.layout_response(Err(MoveFailure::TooLarge))
             }

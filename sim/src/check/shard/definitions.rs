@@ -1,8 +1,7 @@
 //! Checks the users, settings and queue rules that all shards share.
 //!
 //! * Once a change is acknowledged, every shard has its value, or that of a change which may have
-//!   come later. An added shard is checked from its join to its removal. It needs a change that began
-//!   before the gateway knew of it only once it serves a slot.
+//!   come later. An added shard is checked from its join to its removal.
 //! * No shard ever has the value of a rejected change.
 //! * After the faults have healed, all shards end with the same definitions.
 
@@ -12,7 +11,7 @@ use std::time::Duration;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::StateMachine;
 
-use super::{ShardObserver, read_array, shard_of};
+use super::{ShardObserver, read_array};
 use crate::base::Violation;
 use crate::history::value::slices;
 use crate::history::{Operation, Outcome};
@@ -98,12 +97,7 @@ impl<'a> Change<'a> {
     }
 
     /// Describes how the definitions of a shard contradict the outcome of this change.
-    fn problem(
-        &self,
-        all: &[Self],
-        shard: &ShardObserver,
-        shards: &[ShardObserver],
-    ) -> Option<String> {
+    fn problem(&self, all: &[Self], shard: &ShardObserver) -> Option<String> {
         let (versions, membership) = (&shard.definitions, shard.membership());
         let value_in = |values: &Values| values.get(self.name).cloned();
         let Some(done) = self.acknowledged_at() else {
@@ -118,11 +112,8 @@ impl<'a> Change<'a> {
                 _ => None,
             };
         };
-        // A shard copies the earlier changes only after its join, and a gateway waits only for the shards
-        // that it knows (known problem `added-shard-lags`).
-        let (invoked, gateway) = (self.operation.invoked, shard_of(self.operation, shards));
-        let is_earlier =
-            invoked < membership.start || gateway.is_some_and(|it| !it.knew_of(shard, invoked));
+        // A shard copies the earlier changes only after its join (known problem `added-shard-lags`).
+        let is_earlier = self.operation.invoked < membership.start;
         let since = if is_earlier { done.max(shard.first_slot_at()?) } else { done };
         versions.since(since).iter().find_map(|(at, values)| {
             let (at, value) = (since.max(*at), value_in(values));
@@ -143,7 +134,7 @@ pub(super) fn check(operations: &[Operation], shards: &[ShardObserver]) -> Optio
     let changes: Vec<Change<'_>> = operations.iter().filter_map(Change::of).collect();
     changes.iter().find_map(|change| {
         shards.iter().find_map(|observer| {
-            let problem = change.problem(&changes, observer, shards)?;
+            let problem = change.problem(&changes, observer)?;
             let (shard, operation) = (observer.shard, change.operation.readable());
             Some(Violation::new("definitions", format!("shard {shard}: {problem}: {operation}")))
         })
@@ -162,15 +153,11 @@ pub fn check_convergence(first: &ShardObserver, other: &ShardObserver) -> Option
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
     use crate::check::shard::tests::observers;
     use crate::check::test_history;
     use crate::history::Request;
     use crate::history::value::Value;
-    use crate::plan::shard_name;
-    use crate::scenario;
 
     /// The setting is set to 1 at 10 ms, and to 2 at 20 ms. `states` are those of the only shard.
     fn is_valid(outcomes: [&Outcome; 2], states: &[(u64, &str)]) -> bool {
@@ -196,29 +183,5 @@ mod tests {
         assert!(is_valid([unknown, ok], &[(21, "2"), (30, "1")]));
         assert!(is_valid([ok, rejected], &[(11, "1")]) && is_valid([ok, unknown], &[(11, "1")]));
         assert!(!is_valid([unknown, rejected], &[(0, "0"), (21, "2")]));
-    }
-
-    /// Regression test for seed 1799148273786 of `moves`. A shard is added at 10 ms. A change through the
-    /// first shard is acknowledged at 21 ms, and reaches the added shard at 30 ms.
-    #[test]
-    fn added_shard_may_lag_only_if_it_was_unknown_to_the_gateway_and_has_no_slot() {
-        let plan = scenario::find("moves").expect("the scenario exists").plan(1_799_148_273_786);
-        let (layout, ms) = (plan.layout(), Duration::from_millis);
-        let added = layout.added_shards().start;
-        let set = Request::command([&b"CONFIG"[..], b"SET", b"name", b"1"]);
-        let history = test_history(vec![(20, set, Outcome::Reply(Value::ok()))]);
-        let is_valid = |listed_ms, first_slot_ms| {
-            let observer = |shard| ShardObserver::new(&layout, shard, &Rc::default());
-            let mut shards: Vec<ShardObserver> = layout.shards().map(observer).collect();
-            shards[0].listed_at.insert(shard_name(added), ms(listed_ms));
-            shards[added].served =
-                vec![(ms(10), (0..0).collect()), (ms(first_slot_ms), (0..1).collect())];
-            shards[added].definitions.states =
-                vec![(ms(10), Values::new()), (ms(30), [("name".into(), "1".into())].into())];
-            check(&history, &shards).is_none()
-        };
-        assert!(is_valid(25, 30));
-        assert!(!is_valid(20, 30), "the gateway has not waited for a shard that it knew");
-        assert!(!is_valid(25, 29), "the shard serves a slot without the change");
     }
 }

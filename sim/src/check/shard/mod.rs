@@ -37,7 +37,7 @@ use super::observer::LogRecord;
 use crate::base::Violation;
 use crate::history::value::code;
 use crate::history::{CLOSED, ConnectionId, Operation, Outcome, Request};
-use crate::plan::{Layout, shard_name};
+use crate::plan::Layout;
 use crate::trace::readable;
 
 /// The time after a shard has applied its slots in which another node of it may not know them yet.
@@ -54,8 +54,6 @@ pub struct ShardObserver {
     applied: Option<shard::Layout>,
     /// Each set of slots that the shard has served since it joined, and when it first applied it.
     served: Vec<(Duration, SlotSet)>,
-    /// The name of each shard in its layout, and when it first applied a layout with that name.
-    listed_at: BTreeMap<String, Duration>,
     /// When the shard applied its own removal.
     removed_at: Option<Duration>,
     /// The periods in which the shard had frozen slots.
@@ -78,7 +76,6 @@ impl ShardObserver {
             shard,
             applied: None,
             served: Vec::new(),
-            listed_at: BTreeMap::new(),
             removed_at: None,
             pauses: Vec::new(),
             aborts: Vec::new(),
@@ -102,19 +99,10 @@ impl ShardObserver {
         self.served.iter().find(|(_, slots)| !slots.is_empty()).map(|(at, _)| *at)
     }
 
-    fn is_added(&self) -> bool {
-        self.layout.added_shards().contains(&self.shard)
-    }
-
-    /// Returns whether this shard knew of the shard `other` at the time `at`.
-    fn knew_of(&self, other: &Self, at: Duration) -> bool {
-        let listed_at = self.listed_at.get(&shard_name(other.shard));
-        !other.is_added() || listed_at.is_some_and(|listed_at| *listed_at <= at)
-    }
-
     /// Returns the period in which the shard belongs to the deployment.
     fn membership(&self) -> Range<Duration> {
-        let joined_at = if self.is_added() { self.assigned_at() } else { Some(Duration::ZERO) };
+        let is_added = self.layout.added_shards().contains(&self.shard);
+        let joined_at = if is_added { self.assigned_at() } else { Some(Duration::ZERO) };
         joined_at.unwrap_or(Duration::MAX)..self.removed_at.unwrap_or(Duration::MAX)
     }
 
@@ -144,9 +132,6 @@ impl ShardObserver {
             .is_some_and(|it| it.phase() == BatchPhase::Aborted && before != Some(it))
         {
             self.aborts.push(now);
-        }
-        for shard in layout.shards() {
-            self.listed_at.entry(shard.name.clone()).or_insert(now);
         }
         if layout.is_removed() {
             self.removed_at.get_or_insert(now);
