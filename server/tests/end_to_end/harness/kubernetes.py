@@ -124,18 +124,19 @@ class ControlPlane:
         return [endpoint for item in self.items(path).values() for endpoint in item["endpoints"] or [] if endpoint["conditions"]["ready"]]
 
     def serve_dns(self, records=None):
-        """Restarts CoreDNS. With `records`, a dict from host name to address, it serves these instead of the cluster's records."""
-        if self._dns:
-            self._dns.kill()
-            self._dns.wait()
+        """Replaces CoreDNS. With `records`, a dict from host name to address, it serves these instead of the cluster's records."""
         source = "kubernetes cluster.local {\nkubeconfig kubeconfig test\n}\ncache 30"
         if records is not None:
             lines = [". 5 SOA dns. admin. 1 60 60 60 5", *(f"{name}. 5 A {address}" for name, address in records.items())]
             (self._directory / "zone").write_text("\n".join(lines) + "\n")
             source = "file zone"
         (self._directory / "Corefile").write_text(f". {{\nbind {ADDRESS}\n{source}\n}}\n")
-        self._dns = self._processes.start([tool("coredns", "coredns")], cwd=self._directory)
+        # The two processes share the port, so that no lookup is refused in between.
+        previous, self._dns = self._dns, self._processes.start([tool("coredns", "coredns")], cwd=self._directory)
         wait_for_output(self._dns, "CoreDNS-")
+        if previous:
+            previous.kill()
+            previous.wait()
 
     @contextlib.contextmanager
     def empty_namespace(self):
