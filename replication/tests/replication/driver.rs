@@ -181,6 +181,26 @@ fn any_node_can_query_match_indexes() {
     });
 }
 
+/// A node can register through the leader before another voter has answered it. That voter may only be
+/// slow, so it counts as down after one second of silence and not at once.
+#[test]
+fn restarted_node_awaits_a_voter_that_has_not_answered_yet() {
+    run(async {
+        let net = MemoryNet::new();
+        let mut nodes = start_three(&net).await;
+        let leader = leader_of(&nodes).await;
+        let silent = nodes[(leader + 1) % 3].id;
+        let follower = nodes.remove((leader + 2) % 3);
+        let (id, disk) = (follower.id, follower.crash().await);
+        net.cut(id, silent);
+        let restarted = start(&net, id, disk).await;
+        wait_for("the restarted node is registered", || restarted.is_registered()).await;
+        assert_eq!(restarted.status.awaited_voter(), silent);
+        sleep(Duration::from_millis(1100)).await;
+        assert_eq!(restarted.status.awaited_voter(), 0);
+    });
+}
+
 /// The leader loses power repeatedly. The other nodes keep running, and the old leader restarts
 /// with everything that it acknowledged.
 #[test]
