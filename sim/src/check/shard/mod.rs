@@ -261,7 +261,8 @@ fn shard_of<'a>(operation: &Operation, shards: &'a [ShardObserver]) -> Option<&'
 
 /// Returns whether a shard has refused an operation because of its slots. Such a refusal is not a
 /// failure, unless a shard that has its slots claims to have none. After an abort, a shard closes
-/// a connection whose later write may have overtaken a refused one. `all` is the history of the operation.
+/// a connection whose later write may have overtaken a refused one. A removed shard closes its
+/// subscribers. `all` is the history of the operation.
 pub fn is_expected_refusal(
     operation: &Operation,
     all: &[Operation],
@@ -275,9 +276,10 @@ pub fn is_expected_refusal(
             it.connection == operation.connection
                 && it.returned.is_none_or(|at| operation.invoked < at)
         };
+        let is_out_of_order =
+            || shard.aborts.iter().any(is_meanwhile) && all.iter().filter(is_in_flight).count() > 1;
         return matches!(&operation.outcome, Outcome::Unknown(text) if text == CLOSED)
-            && shard.aborts.iter().any(is_meanwhile)
-            && all.iter().filter(is_in_flight).count() > 1;
+            && (is_out_of_order() || was_subscribed_at_removal(operation, all, shard));
     };
     match code(error) {
         "MOVED" | "CROSSSLOT" => true,
@@ -290,6 +292,21 @@ pub fn is_expected_refusal(
         "TRYAGAIN" => operation.request.name() == b"FLUSHALL" && error.contains("are moving"),
         _ => false,
     }
+}
+
+/// Returns whether the last reply on an operation's connection ended a subscription after the shard
+/// was removed. The node sends that reply before it closes the connection.
+fn was_subscribed_at_removal(
+    operation: &Operation,
+    all: &[Operation],
+    shard: &ShardObserver,
+) -> bool {
+    let is_answered =
+        |it: &&Operation| it.connection == operation.connection && it.outcome.reply().is_some();
+    all.iter().rfind(is_answered).is_some_and(|last| {
+        last.request.name().ends_with(b"UNSUBSCRIBE")
+            && shard.removed_at.is_some_and(|at| Some(at) <= last.returned)
+    })
 }
 
 /// Returns whether an operation has met a batch that faults have delayed. Such a batch also delays
@@ -358,6 +375,23 @@ mod tests {
         assert!(is_valid(250, Request::Command, &moved(7)));
         assert!(!is_valid(150, Request::Command, &moved(7)), "the target does not serve it yet");
         assert!(!is_valid(250, Request::Command, &moved(4)), "that shard has never owned it");
+    }
+
+    /// Regression test for seed 1799403675636 of the `moves` scenario.
+    #[test]
+    fn removed_shard_may_close_only_the_connections_of_its_subscribers() {
+        let is_expected = |last_command: &[u8], removed_ms: Option<u64>| {
+            let mut shards = observers();
+            shards[0].removed_at = removed_ms.map(Duration::from_millis);
+            let history = test_history(vec![
+                (100, Request::command([last_command, b"a"]), Outcome::Reply(Value::Nil)),
+                (200, Request::command([b"INCR", b"a"]), Outcome::Unknown(CLOSED.into())),
+            ]);
+            is_expected_refusal(&history[1], &history, &shards)
+        };
+        assert!(is_expected(b"UNSUBSCRIBE", Some(100)));
+        assert!(!is_expected(b"UNSUBSCRIBE", Some(190)), "the subscription had ended");
+        assert!(!is_expected(b"UNSUBSCRIBE", None) && !is_expected(b"GET", Some(100)));
     }
 
     #[test]
