@@ -4,27 +4,7 @@
 # The results are committed, so that another clone can continue a run. A line has the step, its result, the hash, the commit and the seconds.
 results_file=.ci/results.txt
 
-# Prints the path and the hash of each file in the working tree that Git does not ignore, apart from prose and the given paths.
-files_except() (
-  local directory
-  directory=$(mktemp --directory)
-  trap 'rm -rf "$directory"' EXIT
-  cp --preserve=timestamps "$(git rev-parse --git-path index)" "$directory/index" || return
-  export GIT_INDEX_FILE=$directory/index
-  set -- '*.md' docs .github "$results_file" server/bench/results.json "$@"
-  # `set -e` does not apply in a command substitution.
-  git add --all && git ls-files --stage -- "${@/#/:!}"
-)
-
-# Prints the parts of the manual that tests read: code blocks with their headings, and the known problems that name a check.
-tested_documentation() {
-  local LC_ALL=C # the order of the files
-  awk '/^ *```/ { in_block = !in_block; print FILENAME, heading }
-       in_block || /^\| `(production|cost)\// { print; next }
-       /^#/ { heading = $0 }' README.md docs/*.md docs/*/*.md
-}
-
-# The calling script defines `inputs STEP`.
+# inputs.sh defines `inputs STEP`.
 input_hash() {
   { rustc --version && inputs "$1"; } | sha256sum | cut --characters 1-16
 }

@@ -7,6 +7,8 @@ import pytest
 
 from harness.pages import ROOT
 
+pytestmark = pytest.mark.repository
+
 EVIDENCE = (ROOT / "docs/evidence.md").read_text()
 # For each kind of check: the files that define such checks, and a pattern that captures their names.
 DEFINITIONS = {
