@@ -211,7 +211,8 @@ fn injected_bugs_stay_out_of_releases() {
 /// A check that makes an exception for a defect names its row, so that both are removed together.
 #[test]
 fn exemptions_name_a_listed_problem() {
-    let page = fs::read_to_string(root().join("docs/known-problems.md")).expect("the page exists");
+    let read = |path| fs::read_to_string(root().join(path)).expect("the page exists");
+    let page = read("docs/known-problems.md") + &read("CONTRIBUTING.md");
     let reference = any_pattern(&[r"[Kk]nown[\s/!#]+problem[\s/!#]+`[a-z-]+`"]);
     for path in files() {
         let text = fs::read(&path).expect("the file is readable");
