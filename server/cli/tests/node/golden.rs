@@ -1,18 +1,27 @@
 //! Checks that the files of past releases stay readable. `tests/golden/RELEASE` holds the data
 //! directories of a single node and of a three-node cluster, a backup, an archive, the replies that
 //! their data must give, and the names of the release's commands, settings and `INFO` fields.
+//! Each directory is checked at every [`Stage`] of an upgrade.
 //!
-//! `.ci/record-formats` writes the files of a new minor release.
+//! `.ci/record-formats` writes the files of a new minor release, once its version has no
+//! pre-release part.
 //!
 //! The files in `tests/steadfast-0.1.0` never change. Their RDB backups must always load.
+
+mod keys;
+mod situations;
+mod stages;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Once;
 
 use steadfast_core::base::reply::Reply;
+use steadfast_core::entry::SEMANTICS_LEVEL;
 
+use self::stages::{Stage, take_snapshot, wait_until_in_sync};
 use crate::blocking::blocked_client;
 use crate::harness::{
     Client, Node, TempDir, format_reply, free_port, query, startup_error, steadfast, wait_for,
@@ -21,10 +30,12 @@ use crate::harness::{
 /// The release under development.
 const CURRENT_RELEASE: &str =
     concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
+/// The level of a pre-release may still change, so a pre-release records no files.
+const IS_PRE_RELEASE: bool = !env!("CARGO_PKG_VERSION_PRE").is_empty();
 /// Small segments, so that there are several.
 const FLAGS: [&str; 2] = ["--segment-bytes", "4096"];
 
-fn golden_dir() -> PathBuf {
+pub(crate) fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/golden")
 }
 
@@ -193,7 +204,7 @@ const STATE: &[(&str, &str)] = &[
     ("LLEN tasks", "2"),
 ];
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("create directory");
     for file in fs::read_dir(from).expect("list directory").flatten() {
         let is_state = !["lock", "spare", "reserve"]
@@ -221,15 +232,6 @@ fn start(dirs: &[&Path], extra_args: &[&str]) -> Vec<Node> {
     dirs.iter().enumerate().map(node).collect()
 }
 
-/// Waits until all nodes have applied the same entries.
-fn wait_until_in_sync(nodes: &[Node]) {
-    wait_for("all nodes have the same applied index", || {
-        let mut indexes = nodes.iter().map(|node| node.info("raft_applied_index"));
-        let first = indexes.next()??;
-        indexes.all(|index| index.as_ref() == Some(&first)).then_some(())
-    });
-}
-
 /// Generates the golden directories of the current release.
 fn generate(kind: &str, count: usize) {
     let dirs: Vec<TempDir> = (0..count).map(|_| TempDir::new()).collect();
@@ -248,10 +250,7 @@ fn generate(kind: &str, count: usize) {
     let mut subscribers: Vec<Client> = SUBSCRIPTIONS.iter().map(|_| nodes[0].client()).collect();
     subscribers.iter_mut().zip(SUBSCRIPTIONS).for_each(|(client, line)| write(client, &[line]));
     wait_until_in_sync(&nodes);
-    for node in &nodes {
-        query(&mut node.client(), "BGSAVE");
-        wait_for("the node has a snapshot", || (node.info("snapshot_index")? != "0").then_some(()));
-    }
+    nodes.iter().for_each(take_snapshot);
     write(&mut client, AFTER_SNAPSHOT);
     wait_until_in_sync(&nodes);
     let release = golden_dir().join(CURRENT_RELEASE);
@@ -305,8 +304,9 @@ fn names(node: &Node) -> Vec<String> {
     names
 }
 
-/// Runs the commands of a file such as `data.txt`, and compares the replies.
-fn check_replies(node: &Node, release: &Path, file: &str, source: &str) {
+/// Runs the commands of a file such as `data.txt`, and compares the replies. If the file has only
+/// the code of an error, the rest of the error is ignored.
+pub(crate) fn check_replies(node: &Node, release: &Path, file: &str, source: &str) {
     let (text, mut client) =
         (fs::read_to_string(release.join(file)).expect("read file"), node.client());
     wait_for("the indexes are complete", || {
@@ -318,28 +318,32 @@ fn check_replies(node: &Node, release: &Path, file: &str, source: &str) {
     });
     for line in text.split('\n') {
         let (command, expected) = line.split_once(" → ").expect("each line has a reply");
-        assert_eq!(
-            query(&mut client, command),
-            expected,
-            "{command} on {source} of {}",
-            release.display()
-        );
+        let reply = query(&mut client, command);
+        let is_code = expected.starts_with('-') && !expected.contains(' ');
+        let reply = reply.split_once(' ').filter(|_| is_code).map_or(&*reply, |(code, _)| code);
+        assert_eq!(reply, expected, "{command} on {source} of {}", release.display());
+    }
+}
+
+/// Verifies everything that a data directory of a release contains.
+fn check_state(node: &Node, release: &Path, source: &str) {
+    for file in ["data.txt", "settings.txt", "state.txt"] {
+        check_replies(node, release, file, source);
     }
 }
 
 /// Starts nodes on copies of a release's directories and verifies the data. A node also compares its
 /// state with the digests in its log.
-fn check_directories(release: &Path, kind: &str) {
+fn check_directories(release: &Path, kind: &str, stage: Stage) {
     let golden_dirs = subdirectories(&release.join(kind));
     let dirs: Vec<TempDir> = golden_dirs.iter().map(|_| TempDir::new()).collect();
     for (from, to) in golden_dirs.iter().zip(&dirs) {
         copy(from, to.path());
     }
     let paths: Vec<&Path> = dirs.iter().map(TempDir::path).collect();
-    let nodes = start(&paths, if paths.len() > 1 { &["--adopt-copy"] } else { &[] });
-    for file in ["data.txt", "settings.txt", "state.txt"] {
-        check_replies(&nodes[0], release, file, kind);
-    }
+    let mut nodes = start(&paths, if paths.len() > 1 { &["--adopt-copy"] } else { &[] });
+    stage.reach(release, &mut nodes);
+    check_state(&nodes[0], release, kind);
     assert!(nodes.iter().all(|node| query(&mut node.client(), "GET count") == "43"));
 }
 
@@ -353,7 +357,7 @@ fn restore(file: &Path, flags: &[&str]) -> (Node, TempDir) {
 }
 
 /// Restores the RDB backup of a release into a new node, and verifies the data and the settings.
-fn check_rdb_backup(release: &Path) -> (Node, TempDir) {
+pub(crate) fn check_rdb_backup(release: &Path) -> (Node, TempDir) {
     let restored = restore(&release.join("backup.rdb"), &["--with-settings"]);
     check_replies(&restored.0, release, "data.txt", "backup.rdb");
     check_replies(&restored.0, release, "settings.txt", "backup.rdb");
@@ -374,31 +378,83 @@ fn check_backups(release: &Path) {
     check_replies(&restored.0, release, "data.txt", "archive");
 }
 
-#[test]
-fn files_of_all_releases_give_the_same_data() {
-    let current = golden_dir().join(CURRENT_RELEASE);
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() && !current.exists() {
-        fs::create_dir_all(&current).expect("create directory");
-        generate("alone", 1);
-        generate("three", 3);
-        for (file, pairs) in [("data.txt", DATA), ("settings.txt", SETTINGS), ("state.txt", STATE)]
-        {
-            let lines: Vec<_> =
-                pairs.iter().map(|(line, reply)| format!("{line} → {reply}")).collect();
-            let vector = "AAAA".repeat(64); // each component is about 12.08
-            fs::write(current.join(file), lines.join("\n").replace("{vector}", &vector))
-                .expect("write file");
-        }
-    }
-    assert!(current.exists(), "generate the files of {CURRENT_RELEASE} with .ci/record-formats");
-    for release in subdirectories(&golden_dir()) {
-        check_directories(&release, "alone");
-        check_directories(&release, "three");
-        check_backups(&release);
+/// Returns the data directory that `steadfast recover` builds from an archive.
+fn recover(archive: &Path) -> TempDir {
+    let dir = TempDir::new();
+    let mut command = steadfast(&["recover", "--accept-loss", "--dir"]);
+    run(command.arg(archive).arg("--output").arg(dir.path()));
+    dir
+}
+
+/// Writes all files of the current release.
+fn generate_release(release: &Path) {
+    fs::create_dir_all(release).expect("create directory");
+    generate("alone", 1);
+    generate("three", 3);
+    fs::write(release.join("level.txt"), format!("{SEMANTICS_LEVEL}\n")).expect("write file");
+    for (file, pairs) in [("data.txt", DATA), ("settings.txt", SETTINGS), ("state.txt", STATE)] {
+        let lines: Vec<_> = pairs.iter().map(|(line, reply)| format!("{line} → {reply}")).collect();
+        let vector = "AAAA".repeat(64); // each component is about 12.08
+        fs::write(release.join(file), lines.join("\n").replace("{vector}", &vector))
+            .expect("write file");
     }
 }
 
-fn first_version_dir() -> PathBuf {
+/// Returns the directories of all releases. Generates that of the current release if asked to.
+fn releases() -> Vec<PathBuf> {
+    static GENERATED: Once = Once::new();
+    if !IS_PRE_RELEASE {
+        let current = golden_dir().join(CURRENT_RELEASE);
+        GENERATED.call_once(|| {
+            if std::env::var_os("UPDATE_GOLDENFILES").is_some() && !current.exists() {
+                generate_release(&current);
+            }
+        });
+        assert!(
+            current.exists(),
+            "generate the files of {CURRENT_RELEASE} with .ci/record-formats"
+        );
+    }
+    let releases = subdirectories(&golden_dir());
+    assert!(!releases.is_empty(), "the files of 0.2 are missing");
+    releases
+}
+
+/// Calls `check` for each release and each stage of its upgrade.
+fn check_upgrades(check: impl Fn(&Path, Stage)) {
+    for release in releases() {
+        Stage::ALL.into_iter().for_each(|stage| check(&release, stage));
+    }
+}
+
+#[test]
+fn single_nodes_of_all_releases_give_the_same_data() {
+    check_upgrades(|release, stage| check_directories(release, "alone", stage));
+}
+
+#[test]
+fn clusters_of_all_releases_give_the_same_data() {
+    check_upgrades(|release, stage| check_directories(release, "three", stage));
+}
+
+#[test]
+fn recovered_archives_of_all_releases_give_the_same_data() {
+    check_upgrades(|release, stage| {
+        let archive = TempDir::new();
+        copy(&release.join("archive"), archive.path());
+        let dir = recover(archive.path());
+        let mut nodes = start(&[dir.path()], &[]);
+        stage.reach(release, &mut nodes);
+        check_state(&nodes[0], release, "recovered archive");
+    });
+}
+
+#[test]
+fn backups_of_all_releases_give_the_same_data() {
+    releases().iter().for_each(|release| check_backups(release));
+}
+
+pub(crate) fn first_version_dir() -> PathBuf {
     golden_dir().with_file_name("steadfast-0.1.0")
 }
 
@@ -411,7 +467,7 @@ fn backup_of_the_first_version_loads() {
 }
 
 /// Returns the contents of each file in a directory that has no subdirectories.
-fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(dir).expect("list directory").flatten().map(|entry| entry.path());
     paths.map(|path| (path.clone(), fs::read(path).expect("read file"))).collect()
 }
