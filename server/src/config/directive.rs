@@ -100,6 +100,12 @@ pub(crate) fn is_secret(name: &[u8]) -> bool {
     all().any(|directive| directive.syntax.is_secret() && directive.names().any(matches_name))
 }
 
+/// Returns the longest prefix of an argument that could be a setting name.
+pub(super) fn leading_name(arg: &str) -> &str {
+    let end = arg.find(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_');
+    &arg[..end.unwrap_or(arg.len())]
+}
+
 /// Returns whether CONFIG GET lists the setting `name` for `pattern`. As in Redis, a hidden setting
 /// only matches its exact name.
 pub(super) fn is_listed(pattern: &[u8], name: &str) -> bool {
@@ -116,6 +122,19 @@ impl Directive {
     /// Returns the name, followed by the aliases.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         std::iter::once(self.name).chain(self.aliases.iter().copied())
+    }
+
+    /// Returns the part of `value` that a message may quote. It ends before a key, and before a setting
+    /// with a secret value, as in `--port 1 -requirepass x` or in a file that has lost its line ends.
+    pub(super) fn redact(&self, value: &str) -> String {
+        if self.syntax.is_secret() {
+            return "(hidden)".to_owned();
+        }
+        let names_secret =
+            |part: &str| is_secret(leading_name(part.trim_start_matches('-')).as_bytes());
+        let is_safe =
+            |arg: &&str| !arg.contains("-----BEGIN") && !arg.split("\\n").any(names_secret);
+        value.split_whitespace().take_while(is_safe).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the default value as CONFIG GET reports it, or `None` if it is empty.
@@ -168,7 +187,7 @@ impl Directive {
             Effect::Ignored(default) => {
                 let is_default = value == default;
                 config.ignored_values.insert(name, value.clone().into());
-                let value = self.syntax.redact(&value);
+                let value = self.redact(&value);
                 return Ok(
                     (!is_default).then(|| format!("{name} {value} has no effect: {description}"))
                 );

@@ -1,4 +1,5 @@
 //! Configuration errors. Messages match Redis's where Redis has one, and never include a password.
+//! They do not quote a line of a file, because a key or a secret may have been given in its place.
 #![allow(missing_docs)] // the messages document the variants
 
 use std::error::Error;
@@ -20,17 +21,19 @@ pub enum ConfigError {
     Syntax { location: String, reason: &'static str },
     #[error("{0}: includes are nested too deeply; check for an include loop")]
     IncludeLoop(String),
-    #[error("{location}: unknown setting `{name}`. `steadfast server --help` lists the settings")]
-    UnknownSetting { location: String, name: String },
-    #[error("{location}: unknown setting `{name}`. Did you mean `{suggestion}`?")]
-    MisspelledSetting { location: String, name: String, suggestion: &'static str },
+    #[error("{0}: unknown setting. `steadfast server --help` lists the settings")]
+    UnknownSetting(String),
+    #[error("{location}: unknown setting. Did you mean `{suggestion}`?")]
+    MisspelledSetting { location: String, suggestion: &'static str },
     #[error("{location}: separate `{name}` from its value with a space")]
-    MissingSpace { location: String, name: String },
+    MissingSpace { location: String, name: &'static str },
     #[error(
         "{0}: this server cannot run as a Sentinel. No Sentinel is needed, because every node \
          answers Sentinel clients (docs/discovery.md)"
     )]
     Sentinel(String),
+    #[error("{location}: invalid `{name}`: {source}")]
+    FileValue { location: String, name: &'static str, source: ValueError },
     #[error("{location} {value}: {source}")]
     Value { location: String, value: String, source: ValueError },
     #[error(

@@ -23,6 +23,13 @@ pub(super) struct ConfigLine {
     pub args: Vec<String>,
 }
 
+impl ConfigLine {
+    /// Returns whether the line comes from a file or standard input, and not from a flag.
+    pub(super) fn is_from_file(&self) -> bool {
+        self.location.starts_with("line ")
+    }
+}
+
 /// Parses a config file, skipping comments and empty lines.
 ///
 /// # Errors

@@ -76,6 +76,20 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
     String::from_utf8(read(path)?).map_err(|_| io::Error::other("it is not UTF-8"))
 }
 
+/// Returns a path for use in a message. Hides a key or a secret that was given in place of its path.
+pub(crate) fn redact_path(path: &str) -> &str {
+    const ENCODED_SECRET_BYTES_MIN: usize = 32;
+    let is_encoded = path.len() >= ENCODED_SECRET_BYTES_MIN
+        && !path.starts_with('/')
+        && path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
+    let is_contents = is_encoded || ["-----BEGIN", "\n", " >"].iter().any(|it| path.contains(it));
+    if is_contents && !Path::new(path).exists() {
+        "(hidden, because it looks like the contents of a file and not like its path)"
+    } else {
+        path
+    }
+}
+
 /// Adds a directory to [`versions`], because a new file in it may be included.
 pub(super) fn watch_directory(path: &Path) {
     files().entry(path.into()).or_default();

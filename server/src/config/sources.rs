@@ -189,5 +189,5 @@ fn glob_paths(pattern: &str) -> Vec<PathBuf> {
 }
 
 fn unreadable(path: &str, source: io::Error) -> ConfigError {
-    ConfigError::Unreadable { path: path.to_owned(), source }
+    ConfigError::Unreadable { path: input_files::redact_path(path).to_owned(), source }
 }

@@ -4,11 +4,11 @@
 use steadfast_core::acl::Users;
 
 use super::cluster_secret::CLUSTER_SECRET;
-use super::directive::{find, is_secret};
+use super::directive::{Directive, find, leading_name, most_similar};
 use super::environment::{
     SETTINGS_VARIABLE, environment_password, flags_in, is_extra_flag, with_extra_flags,
 };
-use super::error::{ConfigError, ValidationError};
+use super::error::{ConfigError, ValidationError, ValueError};
 use super::file::{self, ConfigLine};
 use super::secret::Secret;
 use super::sources::{DirectiveCollector, absolute};
@@ -61,13 +61,9 @@ impl Config {
         let (mut config, mut notes) = (Self { file, ..Self::default() }, Vec::new());
         let has = |name: &str| lines.iter().any(|line| line.name == name);
         for line in &lines {
-            let ConfigLine { location, name, args } = line;
-            let directive = find(name).ok_or_else(|| unknown(location, name))?;
-            let note = directive.apply_at_startup(&mut config, args).map_err(|source| {
-                let value = directive.syntax.redact(&args_before_secret(args).join(" ")).to_owned();
-                ConfigError::Value { location: location.clone(), value, source }
-            });
-            notes.extend(note?);
+            let directive = find(&line.name).ok_or_else(|| unknown(line))?;
+            let note = directive.apply_at_startup(&mut config, &line.args);
+            notes.extend(note.map_err(|source| invalid(line, directive, source))?);
         }
         let environment_password = if config.requirepass.is_empty() {
             config.requirepass = environment_password(environment)?;
@@ -118,31 +114,25 @@ impl Config {
     }
 }
 
-fn unknown(location: &str, name: &str) -> ConfigError {
-    if name == "sentinel" {
-        return ConfigError::Sentinel(location.to_owned());
-    }
-    let name = leading_name(name).to_owned(); // the rest of `requirepass=x` is a secret
-    let location = location.to_owned();
-    match super::directive::most_similar(&name) {
-        Some(suggestion) if suggestion == name => ConfigError::MissingSpace { location, name },
-        Some(suggestion) => ConfigError::MisspelledSetting { location, name, suggestion },
-        None => ConfigError::UnknownSetting { location, name },
+/// Returns the error for an unknown setting. It does not quote the name, which is a secret if the
+/// file is a password file.
+fn unknown(line: &ConfigLine) -> ConfigError {
+    let (location, name) = (line.location.clone(), leading_name(&line.name));
+    match most_similar(name) {
+        _ if line.name == "sentinel" => ConfigError::Sentinel(location),
+        Some(known) if known == name => ConfigError::MissingSpace { location, name: known },
+        Some(suggestion) => ConfigError::MisspelledSetting { location, suggestion },
+        None => ConfigError::UnknownSetting(location),
     }
 }
 
-/// Returns the longest prefix of an argument that could be a setting name.
-fn leading_name(arg: &str) -> &str {
-    let end = arg.find(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_');
-    &arg[..end.unwrap_or(arg.len())]
-}
-
-/// Returns the leading arguments that are safe to quote in an error. Stops at a mistyped flag whose
-/// value is a secret, as in `--port 1 -requirepass x`.
-fn args_before_secret(args: &[String]) -> &[String] {
-    let names_secret =
-        |arg: &String| is_secret(leading_name(arg.trim_start_matches('-')).as_bytes());
-    &args[..args.iter().position(names_secret).unwrap_or(args.len())]
+fn invalid(line: &ConfigLine, directive: &Directive, source: ValueError) -> ConfigError {
+    let location = line.location.clone();
+    if line.is_from_file() {
+        ConfigError::FileValue { location, name: directive.name, source }
+    } else {
+        ConfigError::Value { location, value: directive.redact(&line.args.join(" ")), source }
+    }
 }
 
 #[cfg(test)]
@@ -192,12 +182,9 @@ mod tests {
     #[test]
     fn errors_include_their_location() {
         for (line, expected) in [
-            ("--nonsense 1", "--nonsense: unknown setting `nonsense`. `steadfast server --help`"),
-            (
-                "--maxmemroy 1",
-                "--maxmemroy: unknown setting `maxmemroy`. Did you mean `maxmemory`?",
-            ),
-            ("--node_id 1", "--node_id: unknown setting `node_id`. Did you mean `node-id`?"),
+            ("--nonsense 1", "--nonsense: unknown setting. `steadfast server --help`"),
+            ("--maxmemroy 1", "--maxmemroy: unknown setting. Did you mean `maxmemory`?"),
+            ("--node_id 1", "--node_id: unknown setting. Did you mean `node-id`?"),
             ("--port x", "--port x: argument couldn't be parsed into an integer"),
             ("--port", "--port : wrong number of arguments"),
             ("--replicaof redis 6379", "cannot replicate from Redis"),

@@ -84,11 +84,6 @@ impl ValueSyntax {
         matches!(self, Self::Secret(_) | Self::SecretList(_))
     }
 
-    /// Returns the value for use in a message, or `(hidden)` if it is secret.
-    pub(crate) const fn redact(self, args: &str) -> &str {
-        if self.is_secret() { "(hidden)" } else { args }
-    }
-
     /// Returns the placeholder that stands for the value in help texts.
     pub fn placeholder(self) -> String {
         match self {

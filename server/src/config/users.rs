@@ -44,12 +44,13 @@ impl Config {
             for (name, rules) in &self.user_lines {
                 let rules: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
                 let rules = join_selectors(&rules)
-                    .map_err(|_| ConfigError::UnclosedSelector(name.clone()))?;
+                    .map_err(|_| ConfigError::UnclosedSelector(redact_name(name.as_bytes())))?;
                 let defined =
                     users.define(name.as_bytes(), &rules, self.all_channels_by_default, &TABLE);
                 defined.map_err(|(at, error)| {
                     let rule = redact_rule(rules.get(at).map_or(&[], Vec::as_slice));
-                    ConfigError::UserRule { user: name.clone(), rule, reason: error.text() }
+                    let user = redact_name(name.as_bytes());
+                    ConfigError::UserRule { user, rule, reason: error.text() }
                 })?;
             }
             (users, self.user_lines.iter().any(|(name, _)| name.as_bytes() == DEFAULT))
@@ -61,7 +62,7 @@ impl Config {
         let has_empty_password =
             users.iter().find(|(_, user)| user.has_password(&hash_password(b"")));
         if let Some((name, _)) = has_empty_password.filter(|_| !self.members.is_empty()) {
-            return Err(ConfigError::EmptyPassword(String::from_utf8_lossy(name).into_owned()));
+            return Err(ConfigError::EmptyPassword(redact_name(name)));
         }
         self.sources.add_passwords(&users);
         self.sources.default_user =
@@ -134,7 +135,7 @@ fn with_password(users: Users, password: &Secret) -> Users {
 pub(super) fn user_line(before: &[UserLine], args: &[String]) -> Result<UserLine, ValueError> {
     let (name, rules) = args.split_first().ok_or(ValueError::ArgumentCount)?;
     if before.iter().any(|(known, _)| known == name) {
-        return Err(ValueError::DuplicateUser(name.clone()));
+        return Err(ValueError::DuplicateUser(redact_name(name.as_bytes())));
     }
     if !Users::is_valid_name(name.as_bytes()) {
         return Err(ValueError::Invalid("Spaces not allowed in ACL usernames"));
@@ -145,10 +146,21 @@ pub(super) fn user_line(before: &[UserLine], args: &[String]) -> Result<UserLine
 /// Returns a rule in a form that is safe to show in an error message. Only command rules are shown,
 /// because any other argument could be part of a password that is missing its `>` prefix.
 fn redact_rule(rule: &[u8]) -> String {
+    let is_in_command = |byte: &u8| byte.is_ascii_alphanumeric() || b"@|._-".contains(byte);
     match rule {
-        [b'+' | b'-', ..] => String::from_utf8_lossy(rule).into_owned(),
+        [b'+' | b'-', name @ ..] if name.iter().all(is_in_command) => {
+            String::from_utf8_lossy(rule).into_owned()
+        }
         _ => "(hidden)".to_owned(),
     }
+}
+
+/// Returns the part of a user name that is safe to show. If a space or the name itself is missing,
+/// the rest is a rule, and may be a password.
+fn redact_name(name: &[u8]) -> String {
+    let end = name.iter().position(|byte| *byte <= b' ' || b"<>#!".contains(byte));
+    let shown = String::from_utf8_lossy(&name[..end.unwrap_or(name.len())]);
+    if end.is_some() { format!("{shown}(hidden)") } else { shown.into_owned() }
 }
 
 /// Joins each selector that spans several arguments into one rule.
@@ -175,8 +187,10 @@ pub(crate) fn join_selectors(args: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
 /// The file cannot be read or has invalid lines. The error lists all of them.
 pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), AclFileError> {
     let display_path = path.display();
-    let text = input_files::read(path)
-        .map_err(|source| AclFileError::Unreadable { path: path.into(), source })?;
+    let text = input_files::read(path).map_err(|source| {
+        let path = input_files::redact_path(&path.to_string_lossy()).into();
+        AclFileError::Unreadable { path, source }
+    })?;
     let (mut users, mut errors, mut seen) = (Users::default(), Vec::new(), Vec::new());
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let at = format!("{display_path}:{}", number + 1);
@@ -192,7 +206,7 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
                 continue;
             }
         };
-        let shown_name = String::from_utf8_lossy(name);
+        let shown_name = redact_name(name);
         if !Users::is_valid_name(name) {
             errors.push(format!("'{at}: username '{shown_name}' contains invalid characters. "));
             continue;

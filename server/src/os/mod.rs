@@ -74,6 +74,7 @@ pub use title::set_process_title;
 pub use tls::certificates::{Credentials, load_identity};
 pub use tls::key_type::SUPPORTED_KEY_TYPES;
 pub use tls::peer::PeerNet;
+pub use tls::pem::read_certificates;
 pub use tls::provider::crypto_provider;
 pub use tls::verifier::ServerVerifier;
 pub use watchdog::stop_signal;

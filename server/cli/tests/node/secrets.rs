@@ -6,7 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::harness::{Node, TempDir, next_reply, query, startup_error, steadfast, wait_for};
+use crate::certificates::{Identity, authority};
+use crate::harness::{
+    Node, TempDir, free_port, next_reply, query, startup_error, steadfast, wait_for, wait_for_log,
+};
 use crate::history::files_with;
 use crate::logins::{log_in, run};
 
@@ -52,10 +55,95 @@ fn startup_errors_contain_no_password() {
         "user bob on >two hunter2",
         "user bob (>hunter2)",
         "rename-command nope hunter2",
+        "hunter2",
+        "requirepasshunter2",
+        "port 1\\nrequirepass hunter2",
+        "save hunter2",
+        "user bob on +@all>hunter2",
+        "user >hunter2 +nope",
     ] {
         fs::write(&file, text).expect("the directory is writable");
         let error = startup_error(&["server", &file]);
         assert!(!error.contains("hunter2"), "{error}");
+    }
+    for text in ["hunter2", "user bob\ton\t>hunter2", "user bob on +@all\t>hunter2"] {
+        fs::write(&file, text).expect("the directory is writable");
+        let error = startup_error(&["server", "--aclfile", &file]);
+        assert!(error.contains("redis.conf:1") && !error.contains("hunter2"), "{error}");
+    }
+}
+
+/// Asserts that `output` contains `expected`, and no part of the key in `pem` as letters or numbers.
+fn assert_hides_key(pem: &str, output: &str, expected: &str) {
+    assert!(output.contains(expected), "no `{expected}` in: {output}");
+    let output = output.replace(' ', "");
+    for part in pem.lines().nth(2).expect("the key has several lines").as_bytes().chunks_exact(8) {
+        let numbers = format!("{part:?}").replace([' ', '[', ']'], "");
+        let letters = String::from_utf8_lossy(part);
+        assert!(!output.contains(&numbers) && !output.contains(&*letters), "{output}");
+    }
+}
+
+fn identity_and_key() -> (Identity, String) {
+    let authority = authority();
+    let identity = Identity::new("127.0.0.1", &authority, &authority);
+    let pem = fs::read_to_string(&identity.settings.key).expect("the key exists");
+    (identity, pem)
+}
+
+/// The server and the tools name the file and its defect, whichever flag a damaged key is given to.
+#[test]
+fn startup_errors_contain_no_key() {
+    let ((identity, pem), dir) = (identity_and_key(), TempDir::new());
+    let (file, port) = (dir.path().join("damaged.pem").display().to_string(), free_port());
+    let (data, port) = (dir.path().join("data").display().to_string(), port.to_string());
+    let server = [&["server", "--dir", &data, "--tls-port", &port], &identity.flags()[..]].concat();
+    let node = Node::start(&dir.path().join("plain"), &[]);
+    drop(node.client());
+    let (plain_port, files) = (node.port.to_string(), &identity.settings);
+    let cli = ["cli", "-p", &plain_port, "--tls"];
+    let commands = [
+        [&server[..], &["--tls-key-file", &file]].concat(),
+        [&server[..], &["--tls-cert-file", &file]].concat(),
+        [&server[..], &["--tls-ca-cert-file", &file]].concat(),
+        [&cli[..], &["--cacert", &file, "PING"]].concat(),
+        [&cli[..], &["--insecure", "--cert", &files.certificate, "--key", &file, "PING"]].concat(),
+    ];
+    for (text, expected) in [
+        (pem.replace('\n', " "), "damaged.pem: the line ends are missing in line 1"),
+        (pem.replace('\n', ""), "damaged.pem: the line ends are missing in line 1"),
+        (format!("\n{pem:?}"), "damaged.pem: the line ends are missing in line 2"),
+        (pem.replace('\n', "\\n"), "damaged.pem: the line ends are missing in line 1"),
+        (pem.replace("-----END", "END"), "damaged.pem: a block has no matching END line"),
+        (pem.replacen("KEY-----\n", "KEY-----\n?", 1), "damaged.pem: a block is not valid Base64"),
+    ] {
+        fs::write(&file, text).expect("the directory is writable");
+        commands.iter().for_each(|it| assert_hides_key(&pem, &startup_error(it), expected));
+    }
+    for flag in ["--tls-key-file", "--cluster-secret-file", "--aclfile"] {
+        let error = startup_error(&[&server[..], &[flag, &pem]].concat());
+        assert_hides_key(&pem, &error, "looks like the contents of a file");
+    }
+}
+
+#[test]
+fn running_node_reports_a_damaged_key_without_its_contents() {
+    let ((identity, pem), dir) = (identity_and_key(), TempDir::new());
+    let (log, port) = (dir.path().join("output").display().to_string(), free_port().to_string());
+    let flags = [&["--logfile", &log, "--tls-port", &port], &identity.flags()[..]].concat();
+    let node = Node::start(&dir.path().join("data"), &flags);
+    let (mut client, expected) = (node.client(), "the line ends are missing");
+    fs::write(&identity.settings.key, pem.replace('\n', " ")).expect("the file is writable");
+    wait_for_log(&log, "failed to reload");
+    let reply = query(&mut client, &format!("CONFIG SET tls-cert-file {}", identity.settings.key));
+    assert_hides_key(&pem, &reply, "Unable to update TLS configuration");
+    let status = steadfast(&["status", "-p", &node.port.to_string()]).output().expect("it runs");
+    for output in [
+        wait_for_log(&log, "cannot use --tls-cert-file"),
+        String::from_utf8_lossy(&status.stdout).into_owned(),
+        query(&mut client, "INFO"),
+    ] {
+        assert_hides_key(&pem, &output, expected);
     }
 }
 

@@ -16,8 +16,7 @@ use steadfast_status::PeerTrust;
 use tokio::sync::mpsc;
 use tokio::time::interval;
 use tokio_rustls::rustls::crypto::{GetRandomFailed, ring};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, ProducesTickets, WebPkiClientVerifier};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::ticketer::TicketRotator;
@@ -30,6 +29,7 @@ use x509_parser::time::ASN1Time;
 
 use super::acceptor::HandshakeJob;
 use super::key_type::{KeyUse, SUPPORTED_KEY_TYPES, UnsupportedKey};
+use super::pem::{read_certificates, read_private_key};
 use super::provider::crypto_provider;
 use super::renewal::NodeCertificates;
 use super::trust::parse_certificate;
@@ -233,23 +233,11 @@ fn file_error(
     path: &str,
     reason: impl Into<Box<dyn std::error::Error + Send + Sync>>,
 ) -> TlsError {
-    TlsError::File { flag, path: path.to_owned(), source: reason.into() }
+    TlsError::File { flag, path: input_files::redact_path(path).to_owned(), source: reason.into() }
 }
 
 fn certificates(flag: &'static str, path: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let pem = input_files::read(path.as_ref()).map_err(|error| file_error(flag, path, error))?;
-    match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
-        Err(error) => Err(file_error(flag, path, error)),
-        Ok(none) if none.is_empty() => Err(file_error(flag, path, "it contains no certificate")),
-        Ok(some) => Ok(some),
-    }
-}
-
-const ENCRYPTED_KEY: &str = "keys with a passphrase are not supported; remove it with `openssl pkey -in key.pem -out plain.pem`";
-
-/// Whether a PEM file holds a key with a passphrase, in PKCS #8 or in OpenSSL's older format.
-fn is_encrypted(pem: &str) -> bool {
-    pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED")
+    read_certificates(path.as_ref()).map_err(|error| file_error(flag, path, error))
 }
 
 /// Loads a certificate and its key. `flags` has the two option names, for error messages.
@@ -261,10 +249,8 @@ pub fn load_identity(
     [certificate, key]: [&str; 2],
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let chain = certificates(flags[0], certificate)?;
-    let pem = input_files::read(key.as_ref()).map_err(|error| file_error(flags[1], key, error))?;
-    if is_encrypted(&String::from_utf8_lossy(&pem)) {
-        return Err(file_error(flags[1], key, ENCRYPTED_KEY));
-    }
+    let private_key =
+        read_private_key(key.as_ref()).map_err(|error| file_error(flags[1], key, error))?;
     // rustls cannot parse X.509 v1 certificates, so it cannot compare the keys either.
     let leaf = parse_certificate(&chain[0])
         .ok_or_else(|| file_error(flags[0], certificate, "its first certificate is malformed"))?;
@@ -272,8 +258,6 @@ pub fn load_identity(
         let unsupported = UnsupportedKey::of(&leaf, KeyUse::Signing);
         file_error(flags[1], key, unsupported.map_or(reason, |error| error.to_string()))
     };
-    let private_key =
-        PrivateKeyDer::from_pem_slice(&pem).map_err(|error| unusable(error.to_string()))?;
     let signing_key = ring::sign::any_supported_type(&private_key).map_err(|_| {
         unusable(format!("it is damaged or has an unsupported key type. {SUPPORTED_KEY_TYPES}"))
     })?;

@@ -4,6 +4,7 @@ pub(super) mod acceptor;
 pub(super) mod certificates;
 pub(super) mod key_type;
 pub(super) mod peer;
+pub(super) mod pem;
 pub(super) mod provider;
 mod renewal;
 pub(super) mod socket;

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use clap::Args;
 use socket2::Socket;
 use steadfast_server::config::TlsError;
-use steadfast_server::os::{SUPPORTED_KEY_TYPES, ServerVerifier, crypto_provider, load_identity};
+use steadfast_server::os::{
+    SUPPORTED_KEY_TYPES, ServerVerifier, crypto_provider, load_identity, read_certificates,
+};
 use tokio_rustls::rustls::client::WantsClientCert;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{
     AlertDescription, CertificateError, ClientConfig, ClientConnection, ConfigBuilder, Error,
@@ -177,9 +178,7 @@ impl TlsArgs {
             files.extend(entries.filter_map(|entry| Some(entry.ok()?.path())));
         }
         for file in &files {
-            let found = CertificateDer::pem_file_iter(file);
-            let found: Result<Vec<_>, _> = found.and_then(Iterator::collect);
-            match found {
+            match read_certificates(file) {
                 Ok(found) => authorities.extend(found),
                 Err(error) if self.cacert.as_ref() == Some(file) => {
                     return Err(file_error(file, error));
