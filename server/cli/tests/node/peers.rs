@@ -7,6 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 
 use serde_json::Value;
+use steadfast_core::acl::{hash_password, hex};
 use steadfast_replication::storage;
 use steadfast_replication::transport::auth::Challenge;
 use steadfast_replication::transport::frame;
@@ -180,6 +181,38 @@ fn the_secret_comes_from_a_file_or_the_environment() {
     }
     let error = startup_error(&["server", "--dir", &path(&dir, "data"), &flags[0], "/nowhere"]);
     assert!(error.contains("cannot use the cluster secret"), "{error}");
+}
+
+/// Comments give no key, in a file or in a variable that holds one. A secret that begins with `#` is
+/// refused in a file, with the way to write it.
+#[test]
+fn comments_in_a_secret_file_are_no_secrets() {
+    let dir = TempDir::new();
+    let (file, secret) = (path(&dir, "secret"), format!("{}\n", "ab".repeat(32)));
+    let load = |line: &str, variable: &str| {
+        let flags: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        Config::load(&flags, &|name| (name == "STEADFAST_CLUSTER_SECRET").then(|| variable.into()))
+    };
+    let flags = format!(
+        "--cluster-secret-file {file} --shard-secret-file {file} --shard a --node-id 1 --cluster 1=a:1"
+    );
+    for (header, has_note) in
+        [("# Do not edit.\n", false), ("\u{feff}#\r\n  # a b\n####\n", false), ("#old\n", true)]
+    {
+        let text = format!("{header}{secret}");
+        fs::write(&file, &text).expect("the directory is writable");
+        let loaded = load(&flags, "").expect("the configuration is valid");
+        assert_eq!(loaded.config.cluster_secret.to_hex(), secret);
+        assert_eq!(loaded.config.shard.secret.to_hex(), secret);
+        assert_eq!(!loaded.notes.is_empty(), has_note, "{:?}", loaded.notes);
+        assert_eq!(load("", &text).expect("it is valid").config.cluster_secret.to_hex(), secret);
+    }
+    fs::write(&file, "#hunter2\n").expect("the directory is writable");
+    let error = load(&flags, "").expect_err("the file has no secret").to_string();
+    assert!(error.contains("only comments") && error.contains("sha256sum"), "{error}");
+    assert!(!error.contains("hunter2"), "{error}");
+    let literal = load("", "#hunter2").expect("a variable may begin with #").config.cluster_secret;
+    assert_eq!(literal.to_hex().trim().as_bytes(), &hex(&hash_password(b"#hunter2"))[..]);
 }
 
 /// Nodes with different member lists report both lists. Once the list is corrected, the cluster
