@@ -43,7 +43,8 @@ impl BlockState {
         !matches!(self.phase.get(), BlockPhase::Running | BlockPhase::Paused)
     }
 
-    /// Returns true if CLIENT PAUSE or a move of slots delayed the last attempt to run the next command.
+    /// Returns true if CLIENT PAUSE, a move of slots or startup delayed the last attempt to run the
+    /// next command.
     #[inline]
     pub(crate) fn is_paused(&self) -> bool {
         matches!(self.phase.get(), BlockPhase::Paused)

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use steadfast_core::acl::{DEFAULT, PasswordHash, User};
+use steadfast_core::acl::{DEFAULT, PasswordHash, User, Users};
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Principal;
 
@@ -69,6 +69,12 @@ impl Login {
     /// the last applied entry.
     pub(crate) fn provisional(&self, applied: UnixMillis) -> Option<&PasswordHash> {
         (applied < self.time).then_some(&self.password)
+    }
+
+    /// Returns true if the login has used a password that `users` do not accept.
+    pub(crate) fn is_rejected_by(&self, users: &Users) -> bool {
+        self.password != PasswordHash::default()
+            && !users.get(self.name()).is_some_and(|user| user.accepts(&self.password))
     }
 
     /// Returns true if the login raced with an earlier ACL change and should have failed. `user` is

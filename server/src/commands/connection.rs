@@ -1,7 +1,7 @@
 //! Commands that inspect or change the current connection.
 
 use steadfast_core::acl::DEFAULT;
-use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::spec::{
@@ -12,6 +12,7 @@ use steadfast_core::state::settings::DATABASES_MAX;
 use super::LocalHandler::{self, Plain};
 use super::clients::{ClientType, parse_client_type};
 use super::{Closing, Context, LocalOutcome};
+use crate::client::Client;
 use crate::client::session::{Consistency, Session};
 use crate::errors::NO_PASSWORD_CONFIGURED;
 use crate::frontend::Access;
@@ -187,6 +188,29 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
         local_commands::SELECT.with_handler(Plain(select)),
     ],
 };
+
+/// Returns whether a command is a login that a single node can answer only after it has loaded its
+/// log. Such a login waits, because client libraries fail their queued commands if it gets an error.
+/// A cluster member replies `LOADING` instead, so that the client tries another node.
+#[cold]
+pub(crate) fn login_awaits_users(
+    access: Access<'_>,
+    client: &Client,
+    handler: Option<LocalHandler>,
+    argv: &[&[u8]],
+) -> bool {
+    let Some(LocalHandler::Session(run)) = handler else { return false };
+    let session = client.session.borrow();
+    if access.lifecycle.is_serving()
+        || session.transaction.is_open()
+        || access.config().is_cluster_member()
+        || access.status.members().len() > 1
+    {
+        return false;
+    }
+    let mut scratch = Session::new(client.id, session.endpoints.clone(), session.login.clone(), 0);
+    run(&mut scratch, access, argv).is_err_and(|error| error.code() == Some(Code::Loading))
+}
 
 fn auth(session: &mut Session, access: Access<'_>, argv: &[&[u8]]) -> LocalOutcome {
     // During startup, it is not yet known whether `default` accepts all passwords.

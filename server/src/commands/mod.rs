@@ -44,7 +44,7 @@ pub(crate) use clients::{logged_unblock, parse_unblock};
 pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;
 pub(crate) use config::config_change;
-pub(crate) use connection::{planned_select, selected_database};
+pub(crate) use connection::{login_awaits_users, planned_select, selected_database};
 pub use context::Context;
 pub(crate) use context::{Closing, send_local_reply};
 pub(crate) use once::{ONCE, parse_once_query, unwrap_once};

@@ -7,12 +7,13 @@ use steadfast_core::entry::aliases::RenamedCommands;
 use super::Config;
 
 impl Config {
-    /// Returns whether `default` is certain to accept `password` once this node is serving. A
-    /// result of `false` means that the password may have been revoked through another node.
-    pub(crate) fn will_accept(&self, password: &PasswordHash) -> bool {
-        let default = self.users.default_user();
+    /// Returns whether the user `name` is certain to accept `password` once this node is serving,
+    /// because startup applies the user from the flags and files. Otherwise only the log can tell.
+    pub(crate) fn will_accept(&self, name: &[u8], password: &PasswordHash) -> bool {
         let is_forced = self.members.is_empty() || self.reapply_config;
-        is_forced && default.is_enabled() && default.has_password(password)
+        // `default` is `nopass` even if it is not configured, and the log may then have a password.
+        let user = self.users.get(name).filter(|it| name != DEFAULT || !it.needs_no_password());
+        is_forced && user.is_some_and(|user| user.accepts(password))
     }
 
     /// Returns the principal (user and command renames) that applies to a script's commands when

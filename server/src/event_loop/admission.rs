@@ -18,9 +18,10 @@ use super::request::{CallState, Request, Route, fenced_command};
 use super::shard::routing;
 use crate::client::session::Consistency;
 use crate::client::{Client, CoreSpec, PauseMode};
-use crate::commands::{LocalHandler, ONCE, ResolvedCommand};
+use crate::commands::{LocalHandler, ONCE, ResolvedCommand, login_awaits_users};
 use crate::errors;
 use crate::frontend::{Access, Frontend};
+use crate::info::health;
 use crate::replica::Replica;
 use crate::resp::Protocol;
 use crate::stats::Counter;
@@ -44,7 +45,10 @@ impl EventLoop {
     ) -> bool {
         let is_paused = self.front.clients.pause_mode().is_some()
             && is_paused(self.access(), client, request)
-            || self.machine().shard().is_some() && self.awaits_moving_slot(client, request);
+            || self.machine().shard().is_some() && self.awaits_moving_slot(client, request)
+            || !self.front.lifecycle.is_serving()
+                && login_awaits_users(self.access(), client, request.local_handler(), request.argv)
+                && health::is_loading(self.view());
         if is_paused {
             client.block_state.pause();
         } else {

@@ -11,6 +11,7 @@ use steadfast_core::state::pubsub::SubscriptionKind;
 use super::EventLoop;
 use crate::client::{Client, WaitingRead};
 use crate::commands::{self, find};
+use crate::info::health;
 use crate::replica::UserEvents;
 use crate::resp::RequestLimits;
 
@@ -32,20 +33,27 @@ impl EventLoop {
         }
     }
 
-    /// Called once the ACL users are loaded. Applies the rules for new connections to the
-    /// connections that were accepted during startup. A client that has already logged in stays
-    /// connected, because the node accepts a password during startup only if it is certain to
-    /// remain valid.
-    pub(super) fn recheck_early_clients(&self) {
-        if !self.access().is_open() {
-            return;
+    /// Lets the logins that wait for startup run, once the node serves or its startup is stuck.
+    pub(super) fn resume_early_logins(&self) {
+        if !health::is_loading(self.view()) {
+            let paused = self.front.clients.iter().filter(|client| client.block_state.is_paused());
+            paused.for_each(|client| client.replies.borrow_mut().resume());
         }
+    }
+
+    /// Called once the ACL users are loaded. Applies the rules for new connections to the
+    /// connections that were accepted during startup.
+    pub(super) fn recheck_early_clients(&self) {
+        self.resume_early_logins();
+        let is_open = self.access().is_open();
         for client in self.front.clients.iter().filter(|client| client.id != entry::INTERNAL_CLIENT)
         {
             let is_local = client.session.borrow().endpoints.client.is_local();
-            if self.config().protected_mode && !is_local {
+            // After `--reapply-config`, another member may have revoked the configured password.
+            let is_revoked = client.session.borrow().login.is_rejected_by(self.machine().users());
+            if is_revoked || is_open && self.config().protected_mode && !is_local {
                 log_out(client);
-            } else {
+            } else if is_open {
                 client.session.borrow_mut().login.set_authenticated(true);
                 client.account.record_login();
             }

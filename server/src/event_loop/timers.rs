@@ -113,6 +113,9 @@ impl EventLoop {
         if !self.front.lifecycle.has_started() {
             self.advance_startup(); // a leader that is too small may get no further event
         }
+        if !self.front.lifecycle.is_serving() {
+            self.resume_early_logins();
+        }
         self.replica.report_reads(&self.front);
         self.evictor.log_evicted_collections(&mut self.replica, &self.front);
         self.advance_shutdown();

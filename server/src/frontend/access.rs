@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use steadfast_core::acl::{AclContext, AclRequest, DEFAULT, Denial, hash_password};
+use steadfast_core::acl::{AclContext, AclRequest, Denial, hash_password};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Principal;
@@ -118,7 +118,7 @@ impl<'a> Access<'a> {
     ) -> Result<(), ReplyError> {
         let hash = hash_password(password);
         if !self.lifecycle.is_serving() {
-            if name != DEFAULT || !self.config().will_accept(&hash) {
+            if !self.config().will_accept(name, &hash) {
                 return Err(errors::LOADING);
             }
         } else if !self.state.users().get(name).is_some_and(|user| user.accepts(&hash)) {
@@ -170,7 +170,10 @@ impl<'a> Access<'a> {
             return Ok(());
         }
         let name = login.name();
-        let Err(denied) = self.state.users().check(name, request) else { return Ok(()) };
+        // A login during startup is for a configured user, which the state may not have yet.
+        let is_early = !self.lifecycle.serves(session.id) && login.is_authenticated();
+        let users = if is_early { &self.config().users } else { self.state.users() };
+        let Err(denied) = users.check(name, request) else { return Ok(()) };
         if denied.is_logged() {
             self.log(session, AclLogReason::Denied(denied), context, request.object(denied), name);
         }

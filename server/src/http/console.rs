@@ -128,7 +128,8 @@ fn admit(
     // `AUTH` accepts any password for a `nopass` user, so a successful login proves nothing.
     let event_loop = event_loop.borrow();
     let user = event_loop.view().machine().users().get(user.as_bytes());
+    let is_current = event_loop.view().front.lifecycle.is_serving();
     let may_write = event_loop.config().console.writes_without_password
-        || user.is_some_and(|user| !user.needs_no_password());
+        || is_current && user.is_some_and(|user| !user.needs_no_password());
     Ok(Connected { stream: Box::new(console_end), may_write })
 }

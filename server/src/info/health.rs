@@ -75,6 +75,14 @@ pub(crate) fn readiness_problem(node: NodeView<'_>) -> Option<Problem> {
     })
 }
 
+/// Returns whether the node is starting, and nothing keeps it from finishing.
+pub(crate) fn is_loading(node: NodeView<'_>) -> bool {
+    let lifecycle = &node.front.lifecycle;
+    !lifecycle.is_serving()
+        && !lifecycle.is_stopping()
+        && readiness_problem(node).is_some_and(|problem| problem.severity == Severity::Notice)
+}
+
 /// Returns the `LOADING` error that states why the node is not ready, unless it is ready.
 pub(crate) fn loading_error(node: NodeView<'_>) -> Option<ReplyError> {
     let Problem { name, message, .. } = readiness_problem(node)?;

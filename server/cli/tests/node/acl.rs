@@ -348,7 +348,8 @@ fn acl_file_is_loaded_and_saved() {
         wait_for("the node is ready", || {
             let mut client = Client::connect(node.port).ok()?;
             (call(&mut client, "PING") == "-NOAUTH Authentication required.").then_some(())?;
-            (call(&mut client, "AUTH ops p") == "+OK").then_some(client)
+            (call(&mut client, "AUTH ops p") == "+OK").then_some(())?;
+            (call(&mut client, "PING") == "+PONG").then_some(client)
         })
     };
     let mut ops = login(&node);

@@ -237,3 +237,78 @@ fn node_serves_while_the_socket_of_systemd_is_full() {
         (message == *b"READY=1\n").then_some(())
     });
 }
+
+/// Restarts a node with a log that takes a while to replay. Returns one client for each of `pipelines`,
+/// which the node has begun to answer while it was loading.
+fn restart_and_send(faults: &Faults, node: &mut Node, pipelines: &[String]) -> Vec<Client> {
+    let mut writer = node.client();
+    for _ in 0..40 {
+        let script = "redis.call('INCR', 'n') for i = 1, 1e6 do end";
+        writer.call(&["EVAL", script, "0"]).expect("the script runs");
+    }
+    node.kill();
+    faults.begin("syncs-hang");
+    node.restart();
+    let send = |pipeline| {
+        let mut client = wait_for("the node listens", || Client::connect(node.port).ok());
+        client.send_raw(format!("GET n\r\n{pipeline}\r\n").as_bytes()).expect("send request");
+        client
+    };
+    let mut clients: Vec<_> = pipelines.iter().map(send).collect();
+    faults.end("syncs-hang");
+    clients.iter_mut().for_each(|client| assert_next(client, &["-LOADING"]));
+    clients
+}
+
+fn assert_next(client: &mut Client, expected: &[&str]) {
+    for text in expected {
+        let reply = next_reply(client);
+        assert!(reply.contains(text), "expected {text}: {reply}");
+    }
+}
+
+/// A user of an ACL file or a `user` line gets its configured password and permissions at once, and
+/// not those that the log has.
+#[test]
+fn configured_user_logs_in_while_a_single_node_loads() {
+    let faults = Faults::new();
+    let (file, user) = (faults.0.path().join("users.acl"), "user app on >pw ~* +@all -echo");
+    fs::write(&file, user).expect("create file");
+    for (name, flag) in [("a", format!("--aclfile={}", file.display())), ("b", format!("--{user}"))]
+    {
+        let mut node = faults.start(name, &[&flag]);
+        for line in ["ACL SETUSER app resetpass >other -info", "SAVE"] {
+            assert_eq!(query(&mut node.client(), line), "OK");
+        }
+        let pipelines = ["HELLO 2 AUTH app pw\r\nAUTH app pw\r\nINFO\r\nGET n", "AUTH app other"];
+        let mut clients = restart_and_send(&faults, &mut node, &pipelines.map(str::to_owned));
+        assert_next(&mut clients[0], &["proto", "OK", "loading:1", "-LOADING"]);
+        assert_next(&mut clients[1], &["-WRONGPASS"]);
+        assert_eq!(query(&mut clients[0], "GET n"), "40");
+        assert!(query(&mut clients[0], "ECHO x").starts_with("-NOPERM"));
+    }
+}
+
+/// Only the end of the log tells which passwords are valid, so a login waits for it. That includes a
+/// login that arrives while a slow script is replayed.
+#[test]
+fn login_of_a_logged_user_waits_while_a_single_node_loads() {
+    let faults = Faults::new();
+    for threshold in ["0", "1"] {
+        let mut node = faults.start(threshold, &["--busy-reply-threshold", threshold]);
+        for line in ["ACL SETUSER app on >old ~* +@all", "SAVE", "ACL SETUSER app <old >new"] {
+            assert_eq!(query(&mut node.client(), line), "OK");
+        }
+        let logins = [
+            ("AUTH app new", "OK"),
+            ("HELLO 2 AUTH app new", "proto"),
+            ("AUTH app old", "-WRONGPASS"),
+            ("AUTH new", "without any password"),
+        ];
+        let pipelines = logins.map(|(line, _)| format!("{line}\r\nGET n"));
+        let clients = restart_and_send(&faults, &mut node, &pipelines);
+        for (mut client, (_, expected)) in clients.into_iter().zip(logins) {
+            assert_next(&mut client, &[expected, "40"]);
+        }
+    }
+}

@@ -15,7 +15,10 @@ use steadfast_replication::api::Status;
 use super::{BusyStats, NodeParts};
 use crate::client::session::{Endpoints, Session};
 use crate::client::{Client, ReadRoute, ReplyTo};
-use crate::commands::{Closing, LocalHandler, ResolvedCommand, find, known_name, send_local_reply};
+use crate::commands::{
+    Closing, LocalHandler, ResolvedCommand, find, known_handler, known_name, login_awaits_users,
+    send_local_reply,
+};
 use crate::config::Config;
 use crate::errors;
 use crate::event_loop::rejection::{is_http, reject_for_now};
@@ -125,15 +128,26 @@ impl<'a> Responder<'a> {
         self.reject(client, &[real.as_deref().unwrap_or(name)], error);
     }
 
-    /// Runs one command of a client that has no pending replies.
-    pub(crate) fn run(&mut self, client: &Client, argv: &[&[u8]]) {
-        let Some((name, arguments)) = argv.split_first() else { return };
+    /// Runs one command of a client that has no pending replies. Returns false if the command has to
+    /// wait, and must be decoded again later.
+    pub(crate) fn run(&mut self, client: &Client, argv: &[&[u8]]) -> bool {
+        let Some((name, arguments)) = argv.split_first() else { return true };
         let real = self.config().real_name(name);
         let renamed = real.as_ref().map(|real| [&[&**real], arguments].concat());
         let argv = renamed.as_deref().unwrap_or(argv);
         if is_http(argv) {
-            return client.replies.borrow_mut().abandon();
+            client.replies.borrow_mut().abandon();
+        } else if login_awaits_users(self.access, client, known_handler(argv), argv) {
+            client.block_state.pause();
+            client.replies.borrow_mut().stall();
+            return false;
+        } else {
+            self.answer(client, argv);
         }
+        true
+    }
+
+    fn answer(&mut self, client: &Client, argv: &[&[u8]]) {
         self.counts.commands += 1;
         let mut session = client.session.borrow_mut();
         session.begin_command();

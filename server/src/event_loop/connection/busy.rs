@@ -275,7 +275,9 @@ fn answer_commands(
         match reader.decoder.decode(input) {
             Decoded::Command { consumed } => {
                 let source = reader.decoder.unquoted().unwrap_or(input);
-                with_argv(source, reader.decoder.argv(), |argv| responder.run(client, argv));
+                if !with_argv(source, reader.decoder.argv(), |argv| responder.run(client, argv)) {
+                    return;
+                }
                 reader.start += consumed;
                 if client.account.is_unauthenticated()
                     && client.session.borrow().login.is_authenticated()
