@@ -21,13 +21,8 @@ pub(super) struct ConfigLine {
     pub name: String,
     /// The arguments after the name.
     pub args: Vec<String>,
-}
-
-impl ConfigLine {
-    /// Returns whether the line comes from a file or standard input, and not from a flag.
-    pub(super) fn is_from_file(&self) -> bool {
-        self.location.starts_with("line ")
-    }
+    /// Whether the line comes from a file or standard input, and not from a flag.
+    pub is_from_file: bool,
 }
 
 /// Parses a config file, skipping comments and empty lines.
@@ -45,7 +40,12 @@ pub(super) fn parse_lines(path: &str, text: &str) -> Result<Vec<ConfigLine>, Con
         let args = split(line)
             .map_err(|reason| ConfigError::Syntax { location: location.clone(), reason })?;
         if let Some((name, values)) = args.split_first() {
-            parsed.push(ConfigLine { location, name: name.to_lowercase(), args: values.to_vec() });
+            parsed.push(ConfigLine {
+                location,
+                name: name.to_lowercase(),
+                args: values.to_vec(),
+                is_from_file: true,
+            });
         }
     }
     Ok(parsed)
@@ -84,7 +84,10 @@ pub(super) fn arguments(
     }
     if reads_stdin {
         let (location, name) = ("-".to_owned(), "include".to_owned());
-        parsed.insert(0, ConfigLine { location, name, args: vec!["-".to_owned()] });
+        parsed.insert(
+            0,
+            ConfigLine { location, name, args: vec!["-".to_owned()], is_from_file: false },
+        );
     }
     Ok((file, parsed))
 }
@@ -112,10 +115,17 @@ fn parse_flag(flag: &str) -> Result<Vec<ConfigLine>, ConfigError> {
             location,
             name: name.to_lowercase(),
             args: vec![value.to_owned()],
+            is_from_file: false,
         }]);
     }
     let parsed = parse_lines(&location, flag)?.into_iter();
-    Ok(parsed.map(|line| ConfigLine { location: format!("--{}", line.name), ..line }).collect())
+    Ok(parsed
+        .map(|line| ConfigLine {
+            location: format!("--{}", line.name),
+            is_from_file: false,
+            ..line
+        })
+        .collect())
 }
 
 /// Formats an argument for a config file, quoting it if necessary.

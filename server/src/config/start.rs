@@ -128,7 +128,7 @@ fn unknown(line: &ConfigLine) -> ConfigError {
 
 fn invalid(line: &ConfigLine, directive: &Directive, source: ValueError) -> ConfigError {
     let location = line.location.clone();
-    if line.is_from_file() {
+    if line.is_from_file {
         ConfigError::FileValue { location, name: directive.name, source }
     } else {
         ConfigError::Value { location, value: directive.redact(&line.args.join(" ")), source }

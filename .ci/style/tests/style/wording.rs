@@ -35,7 +35,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("server/console/src/page_request.rs", "ERR max number", FROM_REDIS),
     ("server/console/src/page_request.rs", "AUTH_RENAMED", HIDES_ARGUMENTS),
     ("server/src/import/target.rs", ", with args", HIDES_ARGUMENTS),
-    ("server/src/os/tls/certificates.rs", "ENCRYPTED", "a PEM header, not an error"),
+    ("server/src/os/tls/pem.rs", "BEGIN ", "a PEM header, not an error"),
     ("server/tools/src/bucket/http.rs", "certificate", "the TLS library has only a text here"),
     ("server/tools/src/client/mod.rs", "failed to lookup", "shortens an error of the resolver"),
     ("server/tools/src/client/mod.rs", "ERR AUTH <password>", FROM_REDIS),
