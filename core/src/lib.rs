@@ -42,6 +42,7 @@ extern crate alloc;
 pub mod acl;
 pub mod base;
 pub mod commands;
+pub mod level_1;
 pub mod machine;
 pub mod rdb;
 pub mod script;

@@ -263,7 +263,8 @@ impl GoldenRunner {
             };
             let (primary_reply, mirror_reply) = (read(&self.world), read(&self.mirror));
             assert_eq!(primary_reply, mirror_reply, "the replicas return different replies");
-            if !is_random(argv[0]) {
+            // `unique_time.rs` checks that no two requests get the same time.
+            if !is_random(argv[0]) && !argv[0].eq_ignore_ascii_case(b"TIME") {
                 assert_eq!(
                     primary_reply, logged,
                     "the read path and the log return different replies"

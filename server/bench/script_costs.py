@@ -65,7 +65,7 @@ class Subject:
 
     def instructions_of(self, code):
         """Returns the charge of some code, and its CPU seconds. `os.clock` counts charged instructions."""
-        reply, seconds = self.run(f"{code} return tostring(os.clock())", AMPLE_INSTRUCTIONS)
+        reply, seconds = self.run(f"local clock_start = os.clock() {code} return tostring(os.clock() - clock_start)", AMPLE_INSTRUCTIONS)
         if reply.startswith("-"):
             raise Failure(reply)
         return float(reply) * INSTRUCTIONS_PER_SECOND, seconds

@@ -218,6 +218,8 @@ pub enum Canary {
     LevelRaisedUnchecked,
     /// Restoring a snapshot resets the semantics level to the first level.
     SnapshotLacksLevel,
+    /// The requests of an entry get the same value from `TIME`.
+    RequestsShareTime,
     /// Snapshots omit waiters.
     SnapshotLacksWaiters,
     /// The waiters of a key are served in last-in, first-out order.

@@ -56,7 +56,8 @@ impl Now {
 pub struct Stamp {
     /// Log time of the entry.
     pub time: UnixMillis,
-    /// Seed of the entry's pseudo-random numbers.
+    /// Seed of the entry's pseudo-random numbers. Its last three decimal digits are the microseconds
+    /// of `time`, for which the format of an entry has no field.
     pub seed: u64,
     /// Wall time minus log time, from this entry on.
     pub wall_offset: WallOffset,
@@ -66,6 +67,17 @@ impl Stamp {
     /// A stamp whose wall time equals its log time.
     pub const fn new(time: UnixMillis, seed: u64) -> Self {
         Self { time, seed, wall_offset: WallOffset(0) }
+    }
+
+    /// A stamp at log time `time_us`, in microseconds. Its seed is derived from `random`.
+    pub const fn at_micros(time_us: u64, random: u64, wall_offset: WallOffset) -> Self {
+        let seed = (random >> 10) * 1000 + time_us % 1000;
+        Self { time: UnixMillis(time_us / 1000), seed, wall_offset }
+    }
+
+    /// Log time of the entry in microseconds, saturating.
+    pub const fn time_us(self) -> u64 {
+        self.time.0.saturating_mul(1000).saturating_add(self.seed % 1000)
     }
 
     /// Returns the current time as the entry's commands see it.

@@ -5,6 +5,7 @@ use std::fmt::NumBuffer;
 
 use smallvec::SmallVec;
 use steadfast_core::base::number::{print_digits, print_double};
+use steadfast_core::level_1::print_score_at;
 
 use crate::meter::{Meter, VALUE_INSTRUCTIONS};
 
@@ -57,7 +58,7 @@ pub(crate) fn print_argument(value: f64, meter: &Meter<'_>) -> Digits {
 
 /// Prints a double in a reply as RESP2 does.
 pub(crate) fn print_score(value: f64, meter: &Meter<'_>) -> Digits {
-    print(value, 1e15, meter, || print_double(value))
+    print(value, 1e15, meter, || print_score_at(meter.with_host(|host| host.level()), value))
 }
 
 /// Prints like `printf("%.{precision}g")`, for a precision from 1 to 14. NaN is printed without a

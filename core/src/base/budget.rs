@@ -54,8 +54,8 @@ pub(crate) struct Budget {
     reserved: Cell<u64>,
     /// The total that the first failed reservation would have reached, or 0 if none has failed.
     needed: Cell<u64>,
-    /// Whether the request has failed because it took too much work rather than too much memory.
-    is_out_of_time: Cell<bool>,
+    /// The error of a request that has failed for another reason than too little memory.
+    failure: Cell<Option<&'static str>>,
     /// The highest total at the end of a command.
     peak: Cell<u64>,
 }
@@ -91,7 +91,7 @@ impl Budget {
         self.held.set(held);
         self.reserved.set(0);
         self.needed.set(0);
-        self.is_out_of_time.set(false);
+        self.failure.set(None);
         self.peak.set(held);
     }
 
@@ -119,7 +119,7 @@ impl Budget {
         self.held.set(saved.held.get());
         self.reserved.set(saved.reserved.get());
         self.needed.set(saved.needed.get());
-        self.is_out_of_time.set(saved.is_out_of_time.get());
+        self.failure.set(saved.failure.get());
         self.peak.set(saved.peak.get().max(inner_peak));
     }
 
@@ -247,16 +247,26 @@ impl Budget {
         if self.try_reserve(reply.borrowed_bytes()) { reply.into_owned() } else { Reply::Nil }
     }
 
-    /// Fails the request like a reservation that can never fit, because it takes too much work.
+    /// Fails the request because it takes too much work.
     pub(crate) fn run_out_of_time(&self) {
+        self.fail_with(
+            "ERR updating the search indexes exceeds the limit of about two seconds of work; the \
+             request was not applied. Write less at once, or drop some of the indexes that cover \
+             these keys",
+        );
+    }
+
+    /// Fails the request like a reservation that can never fit, but with this error.
+    pub(crate) fn fail_with(&self, error: &'static str) {
         if !self.is_exceeded() {
             self.needed.set(u64::MAX);
-            self.is_out_of_time.set(true);
+            self.failure.set(Some(error));
         }
     }
 
-    pub(crate) const fn is_out_of_time(&self) -> bool {
-        self.is_out_of_time.get()
+    /// Returns the error that [`Self::fail_with`] has set.
+    pub(crate) const fn failure(&self) -> Option<&'static str> {
+        self.failure.get()
     }
 
     /// Whether a reservation of this request has failed.

@@ -25,4 +25,4 @@ pub mod reply;
 pub(crate) mod rng;
 
 pub use steadfast_base::xxh3;
-pub use steadfast_base::{canary, coverage, stamp};
+pub use steadfast_base::{canary, coverage, format, stamp};

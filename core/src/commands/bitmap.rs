@@ -81,7 +81,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
                 last: -1,
                 flags: [KeyFlags::OW_UPDATE, KeyFlags::RO_ACCESS],
             },
-            flags: flags!(DENY_OOM),
+            flags: flags!(DENY_OOM | COUNTS_HITS),
             categories: categories!(WRITE | BITMAP),
             handler: Handler::Write(bitop),
             summary: "Combines strings bit by bit and writes the result to a destination key.",

@@ -75,7 +75,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "GEORADIUS",
             arity: Arity::AtLeast(6),
             keys: Keys::Radius { from: 6 },
-            flags: flags!(DENY_OOM),
+            flags: flags!(DENY_OOM | COUNTS_HITS),
             categories: categories!(WRITE | GEO),
             handler: Handler::ReadOrWrite {
                 changes: |argv| radius_target(argv).is_some(),
@@ -92,7 +92,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "GEORADIUSBYMEMBER",
             arity: Arity::AtLeast(5),
             keys: Keys::Radius { from: 5 },
-            flags: flags!(DENY_OOM),
+            flags: flags!(DENY_OOM | COUNTS_HITS),
             categories: categories!(WRITE | GEO),
             handler: Handler::ReadOrWrite {
                 changes: |argv| radius_target(argv).is_some(),

@@ -67,7 +67,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
                 last: -1,
                 flags: [KeyFlags::RW_ACCESS_INSERT, KeyFlags::RO_ACCESS],
             },
-            flags: flags!(DENY_OOM),
+            flags: flags!(DENY_OOM | COUNTS_HITS),
             categories: categories!(WRITE | HYPERLOGLOG),
             handler: Handler::Write(pfmerge),
             summary: "Stores the union of several HyperLogLogs in a destination key.",

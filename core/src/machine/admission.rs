@@ -24,11 +24,6 @@ use crate::shard::Rejection;
 use crate::spec::Flags;
 use crate::state::{MemoryLimits, Savepoint};
 
-const TOO_MUCH_INDEXING: ReplyError = ReplyError::from_static(
-    "ERR updating the search indexes exceeds the limit of about two seconds of work; the request was \
-     not applied. Write less at once, or drop some of the indexes that cover these keys",
-);
-
 /// The minimum number of bytes to evict for a request. This limits the retries of a script whose
 /// memory use keeps growing.
 const EVICTED_BYTES_MIN: u64 = 8 << 20;
@@ -96,6 +91,9 @@ impl Executor<'_> {
             match outcome {
                 Ok(outcome) if fits => {
                     self.state.commit();
+                    if self.state.request.time.is_read() {
+                        self.state.advance_time();
+                    }
                     return Ok(outcome);
                 }
                 outcome => self.prepare_retry(&attempt, outcome.err(), body, &mut retries)?,
@@ -107,6 +105,7 @@ impl Executor<'_> {
     #[inline]
     fn begin_attempt(&mut self, body: Option<&RequestBody<'_>>, retries: &Retries) -> Attempt {
         self.state.assert_committed();
+        self.state.request.time.begin_attempt();
         let mut limits = self.state.limits();
         if self.state.gateways.partial_bytes() > 0
             && let Some(RequestBody::Command(call)) = body
@@ -134,7 +133,7 @@ impl Executor<'_> {
     ) -> Result<(), Rejection> {
         let MemoryLimits { stored, stored_max, total_max } = attempt.limits;
         let (needed, grown) = (self.state.budget().needed(), self.state.stored_bytes());
-        let is_out_of_time = self.state.budget().is_out_of_time();
+        let failure = self.state.budget().failure();
         self.memory.save_charge(self.state);
         self.state.rewind(attempt.start);
         self.state.commit();
@@ -142,7 +141,9 @@ impl Executor<'_> {
         self.deferred.clear();
         let reserve = if *has_reserve { self.state.reserve_bytes() } else { 0 };
         let (shortfall, available) = match needed {
-            Some(_) if is_out_of_time => return Err(TOO_MUCH_INDEXING.into()),
+            Some(_) if let Some(error) = failure => {
+                return Err(ReplyError::from_static(error).into());
+            }
             Some(needed) if needed <= total_max => {
                 self.memory.release_local_memory(self.state, needed, self.sink);
                 return Ok(());

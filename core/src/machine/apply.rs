@@ -153,7 +153,11 @@ impl Executor<'_> {
                     continue;
                 }
                 self.state.local.lru.set_no_touch(request.no_touch);
+                let lookups = self.state.local.stats.lookups();
                 let handled = self.apply_request(request, context, &mut argv);
+                if !is_local {
+                    self.state.local.stats.reset_lookups(lookups); // the client's node counts them
+                }
                 let handled = is_local.then_some(handled);
                 self.report_outcome(source, request, handled);
                 self.serve_and_deliver();

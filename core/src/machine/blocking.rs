@@ -119,6 +119,7 @@ impl Executor<'_> {
         let permission = authorize(self.state, caller, spec, &argv);
         let before = *instructions + self.state.work().instructions_since(start);
         *instructions = before;
+        let lookups = self.state.local.stats.lookups();
         let outcome = match permission {
             // the user may have lost the permission while blocked
             Err(error) if needs_acl_check => Err(error),
@@ -136,6 +137,7 @@ impl Executor<'_> {
                 })
                 .unwrap_or_else(|rejection| Err(rejection.into_error())),
         };
+        self.state.local.stats.reset_lookups(lookups); // the first run has counted them
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
             // The next entry starts with the first waiter again, so this one must make progress.

@@ -10,7 +10,7 @@ use crate::base::reply::Reply;
 use crate::entry::UnblockMode;
 use crate::spec::local_commands::CLIENT_UNBLOCK;
 use crate::state::State;
-use crate::state::tables::sessions::purge_replies;
+use crate::state::purge::purge;
 use crate::state::users::{authorize, needs_acl_check};
 use crate::state::waiters::RequestSource;
 
@@ -62,7 +62,7 @@ impl Deferred {
         self.disconnected.push(user.to_vec());
     }
 
-    /// Erases the replies of all `ONCE` sessions once the request has committed.
+    /// Erases deleted data from the state once the request has committed.
     pub(super) const fn purge(&mut self) {
         self.purges = true;
     }
@@ -72,7 +72,7 @@ impl Deferred {
     pub(super) fn run(&mut self, state: &mut State, source: RequestSource, sink: &mut dyn Sink) {
         let Self { unblocked, disconnected, purges } = core::mem::take(self);
         if purges {
-            purge_replies(state);
+            purge(state);
         }
         disconnected.iter().for_each(|user| end_remote_waiters(state, user, source.node, sink));
         if !sink.is_local_gateway(source.node, source.incarnation) {

@@ -35,7 +35,7 @@ enum GatewayHandler {
     Unblock,
     /// `CLIENT KILL user` closes the user's connections on the other gateways.
     KillUser,
-    /// `RAFT PURGE` erases the replies of all `ONCE` sessions.
+    /// `RAFT PURGE` erases deleted data from the state.
     Purge,
     /// `FENCEFLOOR token`
     FenceFloor,

@@ -10,9 +10,10 @@ use crate::commands::search::results::SearchResults;
 use crate::commands::search::stepped::{SearchOrigin, StepLimits, SteppedSearch};
 use crate::entry::{Principal, WatchedKey};
 use crate::keyspace::prefetch::PrefetchIntent;
+use crate::spec::CommandSpec;
 use crate::spec::args::Args;
 use crate::state::State;
-use crate::txn::{NoOpHandler, ReadHandler, View, temporary_bytes};
+use crate::txn::{Handler, NoOpHandler, ReadHandler, View, temporary_bytes};
 
 /// A read that consists of only a command name and a key, such as GET, does not copy its arguments
 /// and is not charged for them.
@@ -105,7 +106,7 @@ impl StateMachine {
         argv: &[&[u8]],
     ) -> ReadOutcome<'a> {
         let lookups = self.stats().lookups();
-        let view = context.begin(&self.state);
+        let view = context.begin(&self.state).counting_lookups(true);
         let budget = view.budget();
         self.memory.begin_read(budget, context.bytes_max);
         if argv.len() > UNCHARGED_ARGUMENTS_MAX && !budget.try_reserve(temporary_bytes(argv)) {
@@ -137,7 +138,8 @@ impl StateMachine {
         limits: StepLimits,
     ) -> SearchOutcome {
         let clock = context.clock.max(self.state.stamp.time);
-        let view = ReadContext { db: 0, clock, ..*context }.begin(&self.state);
+        let view =
+            ReadContext { db: 0, clock, ..*context }.begin(&self.state).counting_lookups(true);
         self.memory.begin_read(view.budget(), context.bytes_max);
         let outcome = search.step(&view, argv, limits);
         match (self.state.local.overdue(), outcome) {
@@ -178,22 +180,20 @@ impl StateMachine {
     pub fn no_op_reply(
         &self,
         context: &ReadContext<'_>,
-        no_op: NoOpHandler,
+        (spec, no_op): (&CommandSpec<Handler>, NoOpHandler),
         argv: &[&[u8]],
     ) -> Option<Reply<'static>> {
-        let lookups = self.stats().lookups();
         let evaluate = |no_touch| {
             no_op(&ReadContext { no_touch, ..*context }.begin(&self.state), Args::new(argv))
         };
         // Each key access must be counted exactly once: here if the write is a no-op, or during
         // apply otherwise.
-        let reply = evaluate(true).filter(|_| self.state.local.overdue().is_none());
-        if reply.is_some() && !context.no_touch {
+        let reply = evaluate(true).filter(|_| self.state.local.overdue().is_none())?;
+        if !context.no_touch {
             evaluate(false);
         }
-        // lookups by writes count as neither hits nor misses
-        self.state.local.stats.reset_lookups(lookups);
-        reply
+        context.begin(&self.state).count_read_keys(spec, argv);
+        Some(reply)
     }
 }
 

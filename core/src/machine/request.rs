@@ -29,9 +29,10 @@ use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
-use crate::commands::{resolve, written_keys};
+use crate::commands::{lookup, resolve, written_keys};
 use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
 use crate::shard::Rejection;
+use crate::spec::CommandSpec;
 use crate::state::State;
 use crate::state::load::later_writes;
 use crate::state::pubsub::Subscriber;
@@ -226,6 +227,9 @@ impl Executor<'_> {
             // replicas, and their seeds must stay in sync.
             let command_context =
                 RequestContext { seed: rng.next(), context: AclContext::Multi, ..context };
+            // This must not depend on whether this replica rejects a read.
+            let spec = call.arguments().next().and_then(lookup);
+            self.state.request.time.assume_read(spec.is_some_and(CommandSpec::may_read_time));
             let mut rejection = work.admit(self.state, &call)?;
             if self.state.request.is_script_exhausted && uses_lua(&call, context.principal) {
                 rejection = Some(SCRIPT_NOT_RUN);
@@ -280,6 +284,8 @@ impl Executor<'_> {
         }
         // A recorded read runs like a read in a script: on all replicas, with the same result.
         let is_read = is_logged_read(self.state, spec, argv) && !context.is_recorded;
+        // The other replicas cannot tell whether a read has asked for the time.
+        self.state.request.time.assume_read(is_read && spec.may_read_time());
         if !context.is_local && is_read && !self.state.settings().notifies_misses() {
             // the client is on another node, and a read changes nothing
             return Ok(CallStatus::Replied(Reply::Nil));

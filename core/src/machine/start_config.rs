@@ -25,7 +25,7 @@ fn changed_values(state: &State, values: &[StartValue]) -> Option<(Settings, Use
             Some(part) => {
                 users = users.with(part, &Users::read(value, &TABLE.at_level(state.level))?);
             }
-            None => settings.set(name.as_bytes(), value)?.ok()?,
+            None => settings.set_at(state.level, name.as_bytes(), value)?.ok()?,
         }
     }
     let fits = state.shard().is_none() || users.encoded_bytes() <= shard::USERS_BYTES_MAX;

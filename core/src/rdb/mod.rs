@@ -36,6 +36,7 @@ use crate::base::budget::Budget;
 use crate::base::cost::Work;
 use crate::base::error::ReplyError;
 use crate::base::stamp::{NEVER, Now, WallOffset};
+use crate::entry::SEMANTICS_LEVEL;
 use crate::types::value::{TypeName, Value};
 use crate::types::{StreamEntry, StreamId};
 
@@ -119,9 +120,9 @@ pub fn value_type(kind: u8) -> Option<TypeName> {
 }
 
 /// Encodes `value`, as of `now`, as a DUMP payload. All times in a payload are wall time.
-pub(crate) fn dump(value: &Value, now: Now) -> Vec<u8> {
+pub(crate) fn dump(value: &Value, now: Now, level: u32) -> Vec<u8> {
     let mut out = Vec::new();
-    write::put_value(&mut out, value, now);
+    write::put_value(&mut out, value, now, level);
     let has_field_ttl = out.first() == Some(&rdb_type::HASH_METADATA);
     append_footer(&mut out, if has_field_ttl { VERSION_FIELD_TTL } else { VERSION_WRITTEN });
     out
@@ -129,11 +130,11 @@ pub(crate) fn dump(value: &Value, now: Now) -> Vec<u8> {
 
 /// Encodes the type and the value for another shard. Unlike [`dump`], this keeps log times, hash
 /// fields that have expired but were not deleted, and the times at which consumers were active.
-pub(crate) fn encode_for_move(value: &Value) -> Vec<u8> {
+pub(crate) fn encode_for_move(value: &Value, level: u32) -> Vec<u8> {
     let mut out = Vec::new();
     match value {
         Value::Stream(it) => stream::put_stream(&mut out, it, WallOffset(0), true),
-        _ => write::put_value(&mut out, value, Now::default()),
+        _ => write::put_value(&mut out, value, Now::default(), level),
     }
     out
 }
@@ -175,7 +176,7 @@ pub fn shift_field_deadlines(payload: &[u8], millis: u64) -> Option<Vec<u8>> {
     for (field, at) in deadlines {
         hash.set_deadline(&field, at.saturating_add(millis));
     }
-    Some(dump(&Value::Hash(hash), Now::default()))
+    Some(dump(&Value::Hash(hash), Now::default(), SEMANTICS_LEVEL))
 }
 
 /// Appends the version and checksum to an RDB-encoded value, turning it into a valid RESTORE
@@ -342,7 +343,8 @@ mod tests {
     #[test]
     fn dump_and_restore_round_trip() {
         for value in samples() {
-            let restored = restore(&dump(&value, Now::default())).expect("the payload is valid");
+            let restored = restore(&dump(&value, Now::default(), SEMANTICS_LEVEL))
+                .expect("the payload is valid");
             assert_eq!(restored.type_name(), value.type_name());
             assert_eq!(content(&restored), content(&value));
             // A set of integers is always restored as an intset, so its encoding may change.
@@ -456,7 +458,8 @@ mod tests {
         let mut hash = Hash::default();
         hash.set(b"a", b"1");
         hash.set(b"b", b"2");
-        let payload = |hash: &Hash| dump(&Value::Hash(hash.clone()), Now::default());
+        let payload =
+            |hash: &Hash| dump(&Value::Hash(hash.clone()), Now::default(), SEMANTICS_LEVEL);
         assert_eq!(shift_field_deadlines(&payload(&hash), 7), None);
         hash.set_deadline(b"a", 5);
         let before = payload(&hash);
@@ -495,7 +498,7 @@ mod tests {
         let values = samples();
         let (mut rejected, mut accepted) = (0, 0);
         for value in &values {
-            let payload = dump(value, Now::default());
+            let payload = dump(value, Now::default(), SEMANTICS_LEVEL);
             let body = &payload[..payload.len() - FOOTER_BYTES];
             let rounds = if body.len() > 20_000 { rounds / 10 } else { rounds };
             for round in 0..rounds {

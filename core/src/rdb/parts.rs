@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::rdb_type;
 use super::write::{put_length, put_string, put_value};
 use crate::base::stamp::Now;
+use crate::entry::SEMANTICS_LEVEL;
 use crate::types::value::{Value, tag};
 
 /// Returns the RDB header (type and length) for a value with the snapshot tag `tag`. `length` is
@@ -30,7 +31,7 @@ pub(crate) fn header(tag: u8, length: usize) -> Option<Vec<u8>> {
 pub(crate) fn whole(value: &Value, now: Now) -> Vec<u8> {
     const HEADER_BYTES_MAX: usize = 10;
     let mut out = Vec::with_capacity(HEADER_BYTES_MAX + value.as_string().map_or(0, <[u8]>::len));
-    put_value(&mut out, value, now);
+    put_value(&mut out, value, now, SEMANTICS_LEVEL);
     out
 }
 

@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 use super::json::put_json;
 use super::stream::put_stream;
 use super::{NODE_PACKED, listpack, rdb_type};
-use crate::base::number::{parse_int, print_double};
+use crate::base::number::parse_int;
 use crate::base::stamp::{NEVER, Now, UnixMillis};
+use crate::level_1::print_score_at;
 use crate::types::value::Value;
 use crate::types::{Hash, HashRef, HashRepr, List, Set, SetRef, Zset};
 
@@ -17,12 +18,12 @@ const NODE_BYTES_MAX: usize = 8192;
 /// The maximum overhead of a listpack entry.
 const ENTRY_OVERHEAD_BYTES: usize = 10;
 
-pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now) {
+pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now, level: u32) {
     match value {
         Value::List(list) => put_list(out, list),
         Value::Hash(hash) => put_hash(out, hash, now),
         Value::Set(set) => put_set(out, set),
-        Value::Zset(zset) => put_zset(out, zset),
+        Value::Zset(zset) => put_zset(out, zset, level),
         Value::Stream(stream) => put_stream(out, stream, now.wall_offset, false),
         Value::Json(json) => put_json(out, json),
         Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => {
@@ -100,12 +101,12 @@ fn put_set(out: &mut Vec<u8>, set: &Set) {
     }
 }
 
-fn put_zset(out: &mut Vec<u8>, zset: &Zset) {
+fn put_zset(out: &mut Vec<u8>, zset: &Zset, level: u32) {
     if let Zset::Small(_) = zset {
         let mut pairs = listpack::ListpackWriter::new();
         for (member, score) in zset.as_ref().iter_from(0) {
             pairs.put(member);
-            pairs.put(print_double(score).as_bytes());
+            pairs.put(print_score_at(level, score).as_bytes());
         }
         out.push(rdb_type::ZSET_LISTPACK);
         put_bytes(out, &pairs.finish());

@@ -17,6 +17,7 @@ pub use source::{Script, ScriptFlags, sha1_hex};
 
 use crate::base::error::ReplyError;
 use crate::base::reply::Reply;
+use crate::entry::SEMANTICS_LEVEL;
 
 /// The reason why a script failed.
 #[derive(Clone, PartialEq, Debug)]
@@ -89,6 +90,14 @@ pub trait ScriptHost {
     /// Returns the seed for `math.random`, derived from the entry's stamp. It is constant during a
     /// run.
     fn seed(&self) -> u64;
+    /// Returns the value of `os.clock` at the start of the script. It is constant during a run.
+    fn start_seconds(&self) -> f64 {
+        0.0
+    }
+    /// Returns the semantics level.
+    fn level(&self) -> u32 {
+        SEMANTICS_LEVEL
+    }
 }
 
 /// A library function to call.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::ops::Bound::Included;
 
 use super::index::{DocumentUndo, Index, IndexCleanup};
-use super::limits::UpdateLimits;
+use super::limits::{UpdateCause, UpdateLimits};
 use super::source::Source;
 use crate::base::budget::{Budget, reserved_in_advance};
 use crate::base::cost::{SEARCH, VISIT, Work};
@@ -89,6 +89,12 @@ impl Indexes {
     pub(crate) fn bytes_of(&self, key: &[u8]) -> u64 {
         let covering = self.all.values().filter(|index| index.schema().has_prefix_of(key));
         covering.map(|index| index.bytes_of(key)).sum()
+    }
+
+    /// Returns the keys that an index with a `FILTER` leaves out as invalid.
+    pub(crate) fn invalid_filtered_keys(&self) -> BTreeSet<Vec<u8>> {
+        let filtered = self.all.values().filter(|index| index.schema().filter.is_some());
+        filtered.flat_map(Index::invalid_keys).collect()
     }
 
     /// Adds or replaces an index, or removes it if `index` is `None`. Returns the previous index.
@@ -233,6 +239,7 @@ impl Indexes {
         &mut self,
         (location, item): (Location, &ItemRef<'_>),
         work: &Work,
+        level: u32,
     ) -> usize {
         let (source, mut peak) = (Source::of(item.record.value), 0);
         self.change_each(item.key, work, |_, index| {
@@ -240,12 +247,14 @@ impl Indexes {
                 return drop(index.remove(item.key, u64::MAX, work));
             };
             let (budget, charged) = (Budget::unlimited(), index.bytes_of(item.key) as usize);
-            let (schema, limits) = (Rc::clone(index.schema()), UpdateLimits::new(&budget, work));
+            let schema = Rc::clone(index.schema());
+            let limits = UpdateLimits::new(&budget, work, level, UpdateCause::Upkeep);
             let mut is_lost = |field: usize, was_present: bool| {
                 Ok(was_present && source.lacks_field(&schema.fields[field].identifier, work))
             };
             index.put(item, source, &limits, &mut is_lost).expect("removing fields has no limits");
-            debug_assert!(reserved_in_advance(budget.peak() as usize) <= charged);
+            let can_expire = matches!(source, Source::Hash(_));
+            debug_assert!(!can_expire || reserved_in_advance(budget.peak() as usize) <= charged);
             peak = peak.max(budget.peak() as usize);
         });
         peak

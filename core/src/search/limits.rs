@@ -12,12 +12,25 @@ use crate::base::meter::Meter;
 pub(crate) struct UpdateLimits<'a> {
     pub(super) budget: &'a Budget,
     pub(super) work: &'a Work,
+    pub(super) level: u32,
+    pub(super) cause: UpdateCause,
     start: Cell<u64>,
 }
 
+/// Why a document is updated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum UpdateCause {
+    /// A command has changed the key, and can be rolled back.
+    Write,
+    /// The key exists, and a backfill or a snapshot adds it to the index.
+    Build,
+    /// Work between requests, for which no budget pays.
+    Upkeep,
+}
+
 impl<'a> UpdateLimits<'a> {
-    pub(crate) fn new(budget: &'a Budget, work: &'a Work) -> Self {
-        Self { budget, work, start: Cell::new(work.mark()) }
+    pub(crate) fn new(budget: &'a Budget, work: &'a Work, level: u32, cause: UpdateCause) -> Self {
+        Self { budget, work, level, cause, start: Cell::new(work.mark()) }
     }
 
     /// Returns a meter for one part of an update. Its limit does not depend on the other parts, so

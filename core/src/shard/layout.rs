@@ -196,6 +196,19 @@ impl Layout {
         (is_valid && record.position.is_some() == (count > 0)).then(|| record.into())
     }
 
+    /// Decodes the layout of a shard that version 0.1.0 has recovered. That version had no id for the
+    /// deployment, and no detached state.
+    pub(crate) fn from_version_0_1(bytes: &[u8]) -> Option<Self> {
+        let mut record = LayoutRecord::decode(bytes).ok()?;
+        if let Some(first) = record.map.shards.first() {
+            record.map.deployment_id = first.cluster_id.clone();
+        }
+        if record.state() == ShardState::Repairing {
+            record.set_state(ShardState::Detached);
+        }
+        Self::decode(&record.encode_to_vec())
+    }
+
     pub(crate) const fn record(&self) -> &LayoutRecord {
         &self.record
     }

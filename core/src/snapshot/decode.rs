@@ -13,6 +13,7 @@ use super::sections::{
     WaiterRecord,
 };
 use super::value::{INVALID_VALUE, ValueDecoder};
+use super::version_0_1::OldParts;
 use super::{MAGIC, SnapshotError, VERSION};
 use crate::acl::Users;
 use crate::base::budget::Budget;
@@ -167,6 +168,13 @@ impl SnapshotDecoder {
         Self { items, ..Self::default() }
     }
 
+    /// Creates a decoder that converts a snapshot which `steadfast recover` of version 0.1.0 has
+    /// written.
+    pub fn for_version_0_1() -> Self {
+        let items = ItemSink { old: Some(Box::default()), ..ItemSink::default() };
+        Self { items, ..Self::default() }
+    }
+
     /// Returns the keys decoded since the last call.
     pub fn dumped(&mut self) -> Vec<DumpedKey> {
         self.items.dumped.as_mut().map_or_else(Vec::new, core::mem::take)
@@ -268,14 +276,19 @@ impl SnapshotDecoder {
                 body.end()?;
                 // in dump mode, only the section checksums are verified
                 let is_kept = items.dumped.is_none();
-                if is_kept && digest != items.state.digest() && !is_incomplete() {
+                if is_kept && digest != items.digest() && !is_incomplete() {
                     return Err(SnapshotError::Damaged("the state does not match its digest"));
                 }
                 items.dump_remaining_jobs();
                 self.stage = DecodeStage::End;
             }
             Section::Row => row_section(items, &mut body)?,
-            Section::Machine => restore_machine(&mut items.state, decode(body.0)?)?,
+            Section::Machine => {
+                restore_machine(&mut items.state, decode(body.0)?)?;
+                if let Some(old) = &mut items.old {
+                    old.convert_machine(&mut items.state, decode(body.0)?);
+                }
+            }
             Section::Database => {
                 let DatabaseRecord { db, swapped_at, flushed_at } = decode(body.0)?;
                 items.state.keyspace.restore_database(database_number(db)?, swapped_at, flushed_at);
@@ -343,7 +356,7 @@ fn restore_machine(state: &mut Replicated, record: MachineRecord) -> Result<(), 
         u128::from_le_bytes(record.cluster_id.try_into().map_err(|_| INVALID_RECORD)?);
     state.keyspace.set_hash_key(record.hash_key.try_into().map_err(|_| INVALID_RECORD)?);
     state.revision = if is_injected(Canary::SnapshotLacksTokens) { 0 } else { record.revision };
-    state.applied = record.applied;
+    (state.applied, state.last_time_us) = (record.applied, record.last_time_us);
     state.waiters.set_next_number(record.next_waiter);
     Ok(())
 }
@@ -398,8 +411,12 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
     let table = table.ok_or(SnapshotError::Damaged("unknown system table"))?;
     let (deadline, length) = (body.u64()?, body.number(4)? as usize);
     let key = body.read_bytes(length)?;
-    let row = Row { deadline, value: Arc::new(body.0.to_vec()) };
-    let ItemSink { state, dumped, jobs } = items;
+    let mut row = Row { deadline, value: Arc::new(body.0.to_vec()) };
+    let ItemSink { state, dumped, jobs, old } = items;
+    if let Some(old) = old {
+        let Some(converted) = old.convert_row(state, (table, key, row))? else { return Ok(()) };
+        row = converted;
+    }
     match (table, dumped) {
         (_, None)
         | (
@@ -462,9 +479,19 @@ struct ItemSink {
     dumped: Option<Vec<DumpedKey>>,
     /// In dump mode, the pending jobs.
     jobs: UnwrittenJobs,
+    /// Set if the snapshot is from version 0.1.0.
+    old: Option<Box<OldParts>>,
 }
 
 impl ItemSink {
+    /// Returns the digest that the snapshot must have recorded.
+    fn digest(&mut self) -> u128 {
+        match &mut self.old {
+            Some(old) => old.digest(&mut self.state),
+            None => self.state.digest(),
+        }
+    }
+
     /// In dump mode, takes the pending jobs to add to a key that has not expired.
     fn take_jobs(
         &mut self,

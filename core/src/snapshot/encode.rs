@@ -305,7 +305,7 @@ fn encode_preamble(state: &Replicated) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.push(VERSION);
     message_section(&mut out, Section::Machine, &machine_record(state));
-    section(&mut out, Section::Settings, |body| state.settings().write(body));
+    section(&mut out, Section::Settings, |body| state.settings().write(state.level, body));
     if state.users().digest() != 0 {
         section(&mut out, Section::Users, |body| state.users().write(body));
     }
@@ -348,6 +348,7 @@ fn machine_record(state: &Replicated) -> MachineRecord {
         revision: state.revision,
         hash_key: state.keyspace.hash_key().to_vec(),
         next_waiter: if has_waiters { state.waiters.next_number() } else { 0 },
+        last_time_us: state.last_time_us,
     }
 }
 

@@ -28,6 +28,7 @@ mod encode;
 mod jobs;
 mod sections;
 mod value;
+mod version_0_1;
 
 pub use decode::{DumpedKey, DumpedPart, SnapshotDecoder};
 pub(crate) use encode::{SnapshotEncoder, encode};

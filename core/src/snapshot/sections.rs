@@ -61,6 +61,8 @@ pub(super) struct MachineRecord {
     pub(super) hash_key: Vec<u64>,
     #[prost(uint64, tag = "10")]
     pub(super) next_waiter: u64,
+    #[prost(uint64, tag = "11")]
+    pub(super) last_time_us: u64,
 }
 
 #[derive(prost::Message)]

@@ -129,6 +129,12 @@ impl<H> CommandSpec<H> {
         self.categories.contains(Categories::WRITE)
     }
 
+    /// Whether the command is `TIME`, or runs a script that could call it.
+    #[inline]
+    pub const fn may_read_time(&self) -> bool {
+        self.flags.contains(Flags::READS_TIME)
+    }
+
     /// Checks the number of arguments, including the name.
     ///
     /// # Errors

@@ -41,11 +41,14 @@ bitflags::bitflags! {
         const RELEASES = 1 << 40;
         /// Acknowledges the client's pending job and takes the next one, if a queue rule applies.
         const POPS_JOB = 1 << 41;
-        /// A write that, like a read, sends a `keymiss` event for each missing key that it tries to
-        /// read.
+        /// A write whose reads of keys count as hits and misses, and send `keymiss` events.
         const NOTIFIES_MISSES = 1 << 14;
+        /// A write whose keys count as hits and misses, but send no `keymiss` event.
+        const COUNTS_HITS = 1 << 58;
         /// A read that sends no `keymiss` event.
         const HIDES_MISSES = 1 << 15;
+        /// Returns the time in microseconds, or runs a script that may ask for it.
+        const READS_TIME = 1 << 57;
         /// Runs the cached script whose SHA-1 is its first argument.
         const SCRIPT_BY_SHA = 1 << 16;
         /// Runs the code of a function library.

@@ -23,6 +23,7 @@ use crate::entry::FIRST_LEVEL;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::tombstones::Tombstones;
 use crate::keyspace::{Keyspace, is_charged};
+use crate::level_1;
 use crate::script::cache::ScriptCache;
 use crate::script::functions::Libraries;
 use crate::search::indexes::Indexes;
@@ -41,6 +42,8 @@ pub struct Replicated {
     pub(crate) applied: u64,
     /// The stamp of the entry that is being applied, or of the last one.
     pub(crate) stamp: Stamp,
+    /// The last value of `TIME` that a request in the log has used (`time.rs`), or 0.
+    pub(crate) last_time_us: u64,
     /// The cluster id, or 0 before bootstrap.
     pub(crate) cluster_id: u128,
     /// The semantics level, which determines how entries are interpreted.
@@ -68,6 +71,7 @@ impl Default for Replicated {
         Self {
             applied: 0,
             stamp: Stamp::default(),
+            last_time_us: 0,
             cluster_id: 0,
             level: FIRST_LEVEL,
             keyspace: Keyspace::default(),
@@ -188,8 +192,13 @@ impl Replicated {
     }
 
     /// Returns a hash of the whole state. Replicas that have applied the same entries have the same
-    /// digest.
+    /// digest. Snapshots and logs record it, so a term may be added only for a level that is open.
     pub fn digest(&self) -> u128 {
+        xxh3_128(&self.digest_terms())
+    }
+
+    /// Returns the 128-bit terms whose hash is the digest.
+    pub(crate) fn digest_terms(&self) -> Vec<u8> {
         let mut terms = Vec::new();
         let mut put = |number: u128| terms.extend_from_slice(&number.to_le_bytes());
         put(u128::from(self.stamp.time.0));
@@ -226,10 +235,13 @@ impl Replicated {
         evaled.for_each(|sha| put(!xxh3_128(sha)));
         put(self.subscriptions.digest());
         put(self.tables.digest());
-        self.settings.values().iter().for_each(|value| put(u128::from(*value)));
+        self.settings.values(self.level).iter().for_each(|value| put(u128::from(*value)));
         put(xxh3_128(self.settings.protected_keys().text().as_bytes()));
         Some(self.users.digest()).filter(|term| *term != 0).into_iter().for_each(&mut put);
         self.libraries.digests().for_each(&mut put);
-        xxh3_128(&terms)
+        if !level_1::shares_time(self.level) {
+            put(u128::from(self.last_time_us));
+        }
+        terms
     }
 }

@@ -4,6 +4,7 @@ use super::departures::Departures;
 use super::pubsub::PendingMessages;
 use super::ready::ReadyKeys;
 use super::tables::feeds::FeedBuffer;
+use super::time::TimeUse;
 use super::users::AclReports;
 
 /// The data of the running request and its entry. A snapshot needs none of it.
@@ -15,6 +16,7 @@ pub(crate) struct RequestState {
     pub(crate) messages: PendingMessages,
     pub(crate) feeds: FeedBuffer,
     pub(crate) acl: AclReports,
+    pub(crate) time: TimeUse,
     /// Set if `min-replicas-to-write` prevents the request from writing.
     pub(crate) lacks_replicas: bool,
     /// Set if a script of the request has exhausted its work budget.

@@ -11,6 +11,8 @@ use super::local::lru::LruMode;
 use super::notify::{EventClass, EventClasses};
 use crate::base::error::{ReplyError, Result};
 use crate::base::number::{parse_int, parse_memory};
+use crate::entry::{FIRST_LEVEL, SEMANTICS_LEVEL};
+use crate::level_1;
 use crate::spec::args::keyword;
 use crate::types::NodeLimits;
 use crate::types::hyperloglog::SPARSE_BYTES_MAX;
@@ -59,8 +61,12 @@ struct Setting {
     show: fn(u64) -> String,
 }
 
+/// How many rows of [`TABLE`] each semantics level has. At a lower level, a setting keeps its
+/// default, and is no part of the digest or of snapshots.
+const ROWS_BY_LEVEL: [usize; SEMANTICS_LEVEL as usize] = [level_1::SETTINGS, TABLE.len()];
+
 /// Snapshots identify a setting by its index in this table, so new settings must be appended.
-const TABLE: [Setting; 14] = [
+const TABLE: &[Setting] = &[
     Setting {
         name: "notify-keyspace-events",
         default: 0,
@@ -135,7 +141,13 @@ const TABLE: [Setting; 14] = [
         parse: |text| number(text, 1, i64::from(i32::MAX)),
         show: |seconds| seconds.to_string(),
     },
+    #[cfg(test)]
+    Setting { name: "new-setting", default: 7, parse: memory, show: |value| value.to_string() },
 ];
+
+fn rows_at(level: u32) -> usize {
+    ROWS_BY_LEVEL.get(level.saturating_sub(FIRST_LEVEL) as usize).copied().unwrap_or(TABLE.len())
+}
 
 const DATABASES: usize = position("databases");
 
@@ -159,7 +171,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            values: TABLE.map(|setting| setting.default),
+            values: core::array::from_fn(|row| TABLE[row].default),
             protected_keys: KeyPatterns::default(),
         }
     }
@@ -266,12 +278,17 @@ impl Settings {
     /// Parses and sets a value, as in CONFIG SET. Returns `None` if `name` is not a replicated
     /// setting.
     pub fn set(&mut self, name: &[u8], value: &[u8]) -> Option<Result<()>> {
+        self.set_at(SEMANTICS_LEVEL, name, value)
+    }
+
+    /// Like [`Self::set`], but knows only the settings of a semantics level.
+    pub(crate) fn set_at(&mut self, level: u32, name: &[u8], value: &[u8]) -> Option<Result<()>> {
         if name.eq_ignore_ascii_case(PROTECTED_KEYS.as_bytes()) {
             let patterns = KeyPatterns::parse(value)
                 .map_err(|reason| invalid_value_error(PROTECTED_KEYS, &reason.to_string()));
             return Some(patterns.map(|patterns| self.protected_keys = patterns));
         }
-        let mut rows = TABLE.iter().zip(&mut self.values);
+        let mut rows = TABLE.iter().zip(&mut self.values).take(rows_at(level));
         let (setting, slot) =
             rows.find(|(setting, _)| setting.name.as_bytes().eq_ignore_ascii_case(name))?;
         Some(match (setting.parse)(value) {
@@ -283,14 +300,21 @@ impl Settings {
         })
     }
 
-    /// The values, for the digest.
-    pub(crate) const fn values(&self) -> &[u64] {
-        &self.values
+    /// The values of a semantics level, for the digest.
+    pub(crate) fn values(&self, level: u32) -> &[u64] {
+        &self.values[..rows_at(level)]
     }
 
-    /// Appends all settings in the snapshot format: a one-byte index followed by the value.
-    pub(crate) fn write(&self, into: &mut Vec<u8>) {
-        self.write_filtered(into, |_, _| true);
+    /// Resets the settings that a semantics level lacks.
+    pub(crate) fn limit_to(&mut self, level: u32) {
+        let rows = rows_at(level);
+        self.values[rows..].copy_from_slice(&Self::default().values[rows..]);
+    }
+
+    /// Appends the settings of a semantics level in the snapshot format: a one-byte index followed by
+    /// the value.
+    pub(crate) fn write(&self, level: u32, into: &mut Vec<u8>) {
+        self.write_filtered(into, |row, _| row < rows_at(level));
     }
 
     /// Encodes the settings that differ from their defaults, for the first entry of a log.
@@ -370,6 +394,7 @@ fn number(text: &[u8], min: i64, max: i64) -> Result<u64, InvalidSettingValue> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::machine::StateMachine;
 
     /// Also checks that names are case-insensitive.
     #[test]
@@ -381,6 +406,25 @@ mod tests {
         }
         assert_eq!(settings, Settings::default());
         assert_eq!(settings.set(b"maxclients", b"5"), None);
+    }
+
+    /// In unit tests, the table has a setting that version 0.2.0 lacks.
+    #[test]
+    fn new_setting_leaves_the_snapshots_of_level_1_unchanged() {
+        let file =
+            include_bytes!("../../../server/tests/golden/0.2/alone/1/snapshot-000000000000004d");
+        let stored = &file[memchr::memmem::find(file, b"SFSTATE").unwrap()..];
+        let machine = StateMachine::restore(&mut core::iter::once(stored)).unwrap();
+        let mut written = Vec::new();
+        machine.snapshot(&mut |chunk| written.extend(chunk));
+        assert!(written == stored, "version 0.2.0 could not read the snapshot after a rollback");
+
+        let mut settings = machine.settings().clone();
+        assert_eq!(settings.set_at(machine.level(), b"new-setting", b"8"), None);
+        assert_eq!(settings.set(b"new-setting", b"8"), Some(Ok(())));
+        assert_eq!(settings.values(SEMANTICS_LEVEL).last(), Some(&8));
+        settings.limit_to(machine.level());
+        assert_eq!(settings, *machine.settings());
     }
 
     #[test]

@@ -174,7 +174,9 @@ impl<'a> View<'a> {
         let (keyspace, local) = (&self.state.keyspace, &self.state.local);
         let (location, item) = keyspace.find_item(INDEXED_DB, key)?;
         if access == Access::Returned {
-            local.stats.count_lookup(true);
+            if self.counts_lookups {
+                local.stats.count_lookup(true);
+            }
             if local.lru.is_on() {
                 local.lru.record_read(keyspace, location, key);
             }

@@ -46,6 +46,7 @@ use crate::entry::Principal;
 use crate::keyspace::Location;
 use crate::script::ScriptEngine;
 use crate::shard::Layout;
+use crate::spec::{CommandSpec, Flags, KeyFlags, Keys};
 use crate::state::State;
 use crate::state::databases::{flush_all, flush_database, swap_databases};
 use crate::state::load::{LoadPhase, end as end_load};
@@ -61,6 +62,10 @@ use crate::types::value::{CollectionRef, ItemRef, TypeName, Value, ValueRef};
 /// The cost of visiting a key, as an equivalent number of collection elements. The value is 2
 /// because a key is stored separately from its slot entry.
 const KEY_VISITS: usize = 2;
+
+const fn is_overwrite(flags: KeyFlags) -> bool {
+    flags.contains(KeyFlags::OW)
+}
 
 /// What a write does to the expiry of the key it sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,6 +101,8 @@ pub struct View<'a> {
     seed: u64,
     /// Set while an entry is being applied, when replica-local information must not be visible.
     is_applying: bool,
+    /// Whether lookups count as keyspace hits and misses.
+    counts_lookups: bool,
     /// The ACL user, whose key patterns limit what a search finds.
     user: &'a [u8],
 }
@@ -109,7 +116,46 @@ impl<'a> View<'a> {
         seed: u64,
     ) -> Self {
         let user = Principal::INTERNAL.user;
-        Self { state, db, now, wall_offset, clock, seed, is_applying: false, user }
+        Self {
+            state,
+            db,
+            now,
+            wall_offset,
+            clock,
+            seed,
+            is_applying: false,
+            counts_lookups: false,
+            user,
+        }
+    }
+
+    /// Returns a view whose lookups count as keyspace hits and misses, or do not. Those of a new view
+    /// do not.
+    #[must_use]
+    pub(crate) const fn counting_lookups(&self, counts_lookups: bool) -> Self {
+        Self { counts_lookups, ..*self }
+    }
+
+    /// Counts the keys that a write reads as keyspace hits and misses.
+    #[inline]
+    pub(crate) fn count_read_keys(&self, spec: &CommandSpec<Handler>, argv: &[&[u8]]) {
+        // A plain SET only overwrites its key.
+        if spec.flags.intersects(Flags::NOTIFIES_MISSES | Flags::COUNTS_HITS)
+            && !matches!(spec.keys, Keys::Variable { for_call, .. } if is_overwrite(for_call(argv)))
+        {
+            self.count_keys(spec.keys, argv);
+        }
+    }
+
+    #[inline(never)]
+    fn count_keys(&self, keys: Keys, argv: &[&[u8]]) {
+        // Redis looks a stream up for its ID, and again for its entries.
+        let times = if matches!(keys, Keys::Streams { .. }) { 2 } else { 1 };
+        let keys = keys.with_flags(argv).into_iter().flatten();
+        for (at, _) in keys.filter(|(_, flags)| !is_overwrite(*flags)) {
+            let is_hit = self.state.keyspace.live(self.db, argv[at], self.now.0).is_some();
+            (0..times).for_each(|_| self.state.local.stats.count_lookup(is_hit));
+        }
     }
 
     /// Returns a view of the same state for an ACL user. A new view has all permissions.
@@ -137,6 +183,11 @@ impl<'a> View<'a> {
     /// this is the entry's stamp time.
     pub const fn clock(&self) -> UnixMillis {
         self.clock
+    }
+
+    /// Returns [`Self::clock`] in microseconds. No other request gets the same value.
+    pub(crate) fn time_us(&self) -> u64 {
+        self.state.read_time_us(self.clock)
     }
 
     /// The selected database.
@@ -205,7 +256,9 @@ impl<'a> View<'a> {
                 .is_none_or(|(_, item)| item.record.modified_revision <= self.state.revision()),
             "WATCH would miss the next change to a key from a future revision"
         );
-        self.state.local.stats.count_lookup(found.is_some());
+        if self.counts_lookups {
+            self.state.local.stats.count_lookup(found.is_some());
+        }
         found
     }
 
@@ -292,7 +345,7 @@ impl<'a> View<'a> {
 
     /// Returns the memory usage of a live key, in bytes.
     pub fn used_bytes(&self, key: &[u8]) -> Option<u64> {
-        self.item(key).map(|item| item.used_bytes())
+        self.counting_lookups(false).item(key).map(|item| item.used_bytes())
     }
 
     /// Returns the encoding of a live key's value, as OBJECT ENCODING reports it.

@@ -47,23 +47,12 @@ impl Txn<'_> {
         run: BlockHandler,
         argv: &[&[u8]],
     ) -> Result<Blocking> {
-        let outcome = self.without_lookup_stats(|txn| run(txn, Args::new(argv)))?;
+        self.view().count_read_keys(spec, argv);
+        let outcome = run(self, Args::new(argv))?;
         if let Handler::Block { kind: TypeName::List | TypeName::Zset, .. } = spec.handler {
             self.record_queues(spec.keys.extract(argv));
         }
         Ok(outcome)
-    }
-
-    /// Runs a write without counting its lookups as keyspace hits or misses. Lookups by a script's
-    /// calls still count.
-    fn without_lookup_stats<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
-        let lookups = self.state.local.stats.lookups();
-        let outcome = write(self);
-        let was_script = self.engine.is_some() && self.script.calls > 0;
-        if !was_script {
-            self.state.local.stats.reset_lookups(lookups);
-        }
-        outcome
     }
 
     /// Runs one command without allowing it to block.
@@ -102,7 +91,7 @@ impl Txn<'_> {
     ) -> Result<Reply<'static>> {
         match handler {
             Handler::Read(read) => {
-                let reply = read(&self.view(), Args::new(argv))?;
+                let reply = read(&self.view().counting_lookups(true), Args::new(argv))?;
                 if reply.bytes() > REPLY_BYTES_MAX {
                     return Err(REPLY_TOO_LONG);
                 }
@@ -112,7 +101,8 @@ impl Txn<'_> {
             | Handler::ReadOrWrite { write, .. }
             | Handler::Script { write, .. }
             | Handler::WriteUnlessNoOp { write, .. } => {
-                self.without_lookup_stats(|txn| write(txn, Args::new(argv)))
+                self.view().count_read_keys(spec, argv);
+                write(self, Args::new(argv))
             }
             // A command cannot block inside a script or a transaction.
             Handler::Block { run, empty_reply, .. } => Ok(match self.block(spec, run, argv)? {

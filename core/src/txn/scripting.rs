@@ -11,6 +11,7 @@ use crate::base::cost::{EXCESS_INSTRUCTIONS_MAX, INSTRUCTIONS_PER_SECOND};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::entry::aliases::RenamedCommands;
+use crate::level_1;
 use crate::script::cache::{self, ScriptSha, parse_sha, sha_text};
 use crate::script::{CallResult, Script, ScriptEngine, ScriptFailure, ScriptFlags, ScriptHost};
 use crate::shard::{merge_slots, slot_of_command};
@@ -22,6 +23,8 @@ use crate::state::users::{authorize, check_permission, needs_acl_check};
 /// A script that any budget stops after this much work counts as having exhausted its work budget.
 /// An endless loop that allocates runs out of memory first, but can take almost as long.
 const WASTED_INSTRUCTIONS_MAX: u64 = INSTRUCTIONS_PER_SECOND / 20;
+/// `os.clock` wraps around, so that a double still resolves a single instruction.
+const CLOCK_PERIOD_US: u64 = 1_000_000_000_000;
 
 const SCRIPT_LEFT_SLOT: ReplyError = ReplyError::from_static(
     "ERR Script attempted to access keys that do not hash to the same slot; its writes were rolled \
@@ -282,6 +285,17 @@ impl ScriptHost for Txn<'_> {
 
     fn seed(&self) -> u64 {
         self.seed
+    }
+
+    fn start_seconds(&self) -> f64 {
+        if level_1::shares_time(self.state.level) {
+            return 0.0;
+        }
+        (self.view().time_us() % CLOCK_PERIOD_US) as f64 / 1e6
+    }
+
+    fn level(&self) -> u32 {
+        self.state.level
     }
 }
 

@@ -1,10 +1,12 @@
 //! Notices a change in how entries apply that has no new semantics level.
 //!
 //! `tests/levels/N` holds the beginnings of the logs that the other tests of this crate produced at
-//! level N, with a checksum of each entry's effects. `.ci/record-formats` writes the file.
+//! level N, with a checksum of each entry's effects. `.ci/record-formats` writes the file for a
+//! release. Until then, the highest level is open and has no file.
 
 use std::fmt::Write as _;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use miniz_oxide::deflate::compress_to_vec_zlib;
@@ -12,16 +14,14 @@ use prost::Message;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::commands::TABLE;
-use steadfast_core::entry::{
-    FIRST_LEVEL, SEMANTICS_LEVEL, encode_bootstrap, encode_level, encode_register,
-};
+use steadfast_core::entry::{FIRST_LEVEL, SEMANTICS_LEVEL};
 use steadfast_core::machine::{Outcome, Sink};
 use steadfast_core::spec::local_commands::LOCAL;
 use steadfast_core::state::pubsub::Subscriber;
 use steadfast_lua::LuaEngine;
 
 use crate::script::Resp2Reply;
-use crate::world::{NODE, TestSandbox, World, recording};
+use crate::world::{TestSandbox, World, recording};
 
 const ADVICE: &str = "Nodes of two versions would diverge. If the change is intended, give it a \
     new semantics level (CONTRIBUTING.md)";
@@ -117,6 +117,12 @@ fn path_of(level: u32) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/{level}"))
 }
 
+/// Returns the levels that a release has.
+fn closed_levels() -> RangeInclusive<u32> {
+    let is_open = !env!("CARGO_PKG_VERSION_PRE").is_empty() && !path_of(SEMANTICS_LEVEL).exists();
+    FIRST_LEVEL..=SEMANTICS_LEVEL - u32::from(is_open)
+}
+
 fn read(level: u32) -> Level {
     let file = fs::read(path_of(level)).expect("every level is recorded (CONTRIBUTING.md)");
     let bytes = miniz_oxide::inflate::decompress_to_vec_zlib(&file).expect("the file is intact");
@@ -142,7 +148,7 @@ fn recorded_entries_have_the_same_effects_at_every_level() {
     if let Some(directory) = std::env::var_os("RECORD_LEVEL_FROM") {
         record_current_level(Path::new(&directory));
     }
-    for level in FIRST_LEVEL..=SEMANTICS_LEVEL {
+    for level in closed_levels() {
         let logs = read(level).logs;
         let count: usize = logs.iter().map(|log| log.entries.len()).sum();
         println!("level {level}: {} logs, {count} entries", logs.len());
@@ -164,13 +170,9 @@ fn recorded_entries_have_the_same_effects_at_every_level() {
 
 #[test]
 fn each_level_knows_exactly_its_recorded_commands() {
-    for level in FIRST_LEVEL..=SEMANTICS_LEVEL {
+    for level in closed_levels() {
         let (recorded, mut world) = (read(level).commands, World::empty());
-        world.entry(&[
-            encode_bootstrap(1, [2, 3], &[], &[]),
-            encode_level(level),
-            encode_register(NODE, 1, ""),
-        ]);
+        world.bootstrap_at(level);
         for name in command_names().iter().chain(&recorded) {
             let reply = world.query(&format!("ACL SETUSER resetchannels bob reset +{name}"));
             let is_recorded = recorded.contains(name);

@@ -70,11 +70,10 @@ impl ReplicaPair {
     /// Returns the reply that a gateway would send without using the log, if the command is a
     /// no-op.
     pub fn as_no_op(&self, db: u16, argv: &[&[u8]]) -> Option<Reply<'static>> {
-        let Handler::WriteUnlessNoOp { no_op, .. } = resolve(argv).ok()?.handler else {
-            return None;
-        };
+        let spec = resolve(argv).ok()?;
+        let Handler::WriteUnlessNoOp { no_op, .. } = spec.handler else { return None };
         let context = ReadContext { db: usize::from(db), ..self.world.read_context(0) };
-        self.world.machine.no_op_reply(&context, no_op, argv)
+        self.world.machine.no_op_reply(&context, (spec, no_op), argv)
     }
 
     /// Applies a transaction.

@@ -343,9 +343,14 @@ impl World {
 
     /// Applies the first entry of a cluster.
     pub fn bootstrap(&mut self) {
+        self.bootstrap_at(SEMANTICS_LEVEL);
+    }
+
+    /// Applies the first entry of a cluster that has this semantics level.
+    pub fn bootstrap_at(&mut self, level: u32) {
         let ops = [
             encode_bootstrap(0xC1, [11, 22], &[], &[]),
-            encode_level(SEMANTICS_LEVEL),
+            encode_level(level),
             encode_register(NODE, 1, ""),
         ];
         self.entry(&ops);
@@ -395,7 +400,8 @@ impl World {
     pub fn entry_at(&mut self, time: u64, ops: &[Vec<u8>]) -> (Recorded, Applied) {
         let index = self.machine.applied_index() + 1;
         let wall_offset = WallOffset(self.wall_offset);
-        let stamp = Stamp { time: UnixMillis(time), seed: time ^ 0x5eed, wall_offset };
+        let seed = time.saturating_add_signed(self.wall_offset) ^ 0x5eed;
+        let stamp = Stamp { time: UnixMillis(time), seed, wall_offset };
         let payload = encode_entry(stamp, ops.iter().map(Vec::as_slice));
         let mut recorded = Recorded {
             muted: self.muted,

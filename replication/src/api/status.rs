@@ -337,8 +337,14 @@ impl Status {
 
     /// Returns the estimated log time, in milliseconds, at a given reading of the monotonic clock.
     pub fn log_time_ms_at(&self, monotonic: Duration) -> u64 {
+        self.log_time_us_at(monotonic) / 1000
+    }
+
+    /// Like [`Self::log_time_ms_at`], in microseconds.
+    #[inline]
+    pub fn log_time_us_at(&self, monotonic: Duration) -> u64 {
         let offset_us = self.log_time_offset_us.load(Ordering::Acquire);
-        (monotonic.as_micros() as u64).saturating_add_signed(offset_us) / 1000
+        (monotonic.as_micros() as u64).saturating_add_signed(offset_us)
     }
 
     /// Returns bounds on log time at a given reading of the monotonic clock, if they are known.
@@ -420,6 +426,13 @@ impl Status {
     /// Returns the members, sorted by id. The list is empty before the cluster has formed.
     pub fn members(&self) -> Vec<MemberInfo> {
         lock(&self.members).0.clone()
+    }
+
+    /// Returns how many members have a lower id than `id`, and how many have a higher one.
+    pub fn members_around(&self, id: u64) -> (usize, usize) {
+        let members = &lock(&self.members).0;
+        let count = |order| members.iter().filter(|it| it.id.cmp(&id) == order).count();
+        (count(std::cmp::Ordering::Less), count(std::cmp::Ordering::Greater))
     }
 
     /// Whether this node is the leader of a cluster that has no other voter and no learner.

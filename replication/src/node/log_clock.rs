@@ -252,6 +252,11 @@ impl LogClock {
         self.last_stamp_ms
     }
 
+    /// Like [`Self::stamp`], in microseconds.
+    pub(crate) fn stamp_us(&mut self, now: Duration) -> u64 {
+        self.stamp(now).saturating_mul(1000).max(self.leading_us(now).unwrap_or(0))
+    }
+
     /// Returns the sample that a leader sends to its peers, or `None` if log time is not anchored.
     pub(crate) fn leader_sample(&self, now: Duration) -> Option<TimeSample> {
         let log_time_ms = self.leading_ms(now)?;

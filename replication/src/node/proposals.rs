@@ -7,7 +7,7 @@ use bytes::Bytes;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::entry::{self, BatchPart, Op};
-use steadfast_base::stamp::{Stamp, UnixMillis};
+use steadfast_base::stamp::Stamp;
 
 use super::config::mix;
 use super::consensus::Consensus;
@@ -197,9 +197,8 @@ impl Proposals {
                 batch.push(op);
             }
             self.entry_count += 1;
-            let time = UnixMillis(time.log_clock_mut().stamp(now));
-            let seed = mix(raft.config().seed ^ mix(raft.term()) ^ self.entry_count);
-            let stamp = Stamp { time, seed, wall_offset };
+            let random = mix(raft.config().seed ^ mix(raft.term()) ^ self.entry_count);
+            let stamp = Stamp::at_micros(time.log_clock_mut().stamp_us(now), random, wall_offset);
             let payload = entry::encode_entry(stamp, batch.iter().map(|op| &op[..]));
             if let Err(error) = raft.raw_mut().propose(Vec::new(), payload) {
                 // This happens only during a leadership transfer. The gateways resend, so the

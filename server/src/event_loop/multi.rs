@@ -359,6 +359,9 @@ fn exec_reads(
         return false;
     };
     let (settings, clock) = (call.settings, replica.log_time(&front.env));
+    if calls.iter().any(|(spec, ..)| spec.may_read_time()) {
+        replica.offer_read_time(&front.env);
+    }
     let (mut began, mut free_bytes) = (front.env.now(), front.clients.budget().read_bytes());
     let (deadline, mut replies, mut reads) = (began + UNLOGGED_EXEC_MAX, Vec::new(), Vec::new());
     for &(spec, handler, ref argv) in &calls {

@@ -11,6 +11,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{SearchScope, WatchOutcome};
+use steadfast_core::spec::CommandSpec;
 use steadfast_core::txn::ReadHandler;
 
 use super::EventLoop;
@@ -52,7 +53,7 @@ impl EventLoop {
     }
 
     /// Runs a read that needs no recent state, such as TIME. It waits neither for a quorum nor for
-    /// earlier commands, unless it finds an expired key.
+    /// earlier commands, unless it finds an expired key or must not read an earlier time than they.
     pub(super) fn read_without_key(
         &mut self,
         client: &Rc<Client>,
@@ -61,6 +62,17 @@ impl EventLoop {
         argv: &[&[u8]],
     ) {
         let (settings, began) = (call.settings, self.front.stats.activity.began());
+        if spec.may_read_time() {
+            if !client.replies.borrow().is_empty() {
+                return self.enqueue_read(
+                    client,
+                    settings,
+                    ReadRoute::Command(spec, handler),
+                    argv,
+                );
+            }
+            self.replica.offer_read_time(&self.front.env);
+        }
         let (user, clock) =
             (call.user.as_deref().unwrap_or(DEFAULT), self.replica.log_time_at(began));
         let send = |reply: &Reply<'_>| {
@@ -138,6 +150,9 @@ impl EventLoop {
         let (settings, began) = (waiting.settings, self.front.env.now());
         let first = waiting.first_clock().map(|clock| clock.max(self.machine().last_stamp().time));
         let clock = first.unwrap_or_else(|| self.replica.read_time(settings.consistency, began));
+        if waiting.route.spec().is_some_and(CommandSpec::may_read_time) {
+            self.replica.offer_read_time(&self.front.env);
+        }
         let read =
             |spec| Read { client, spec, argv, user: waiting.login.name(), settings, clock, began };
         let status = match waiting.route {

@@ -117,7 +117,9 @@ fn answer_no_op(
     let (user, began) = (call.user.as_deref().unwrap_or(DEFAULT), front.stats.activity.began());
     let (settings, clock) = (call.settings, replica.log_time_at(began));
     let context = Read { client, spec, argv, user, settings, clock, began }.context(front, replica);
-    let Some(reply) = contain_no_op(|| replica.machine().no_op_reply(&context, no_op, argv)) else {
+    let Some(reply) =
+        contain_no_op(|| replica.machine().no_op_reply(&context, (spec, no_op), argv))
+    else {
         return false;
     };
     replies.reply(settings.protocol, &reply);

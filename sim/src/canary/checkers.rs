@@ -112,6 +112,7 @@ pub const CHECKERS: &[CheckerSpec] = &[
          rejected or rolled back.",
     ),
     checker("limiter-window", "A rate limiter never admits more requests than its limit allows."),
+    checker("unique-time", "`TIME` never gives two requests the same value."),
     checker("limiter-stuck", "A rate limiter never gets stuck rejecting requests."),
     checker(
         "log-time",

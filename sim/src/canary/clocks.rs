@@ -39,3 +39,10 @@ pub(super) const CLOCK_STEP_COUNTS_AS_DOWNTIME: CanarySpec = CanarySpec::new(
     &["wall-time"],
 )
 .found_in("clock-step-restart", 10);
+pub(super) const REQUESTS_SHARE_TIME: CanarySpec = CanarySpec::new(
+    "requests-share-time",
+    InjectedBug::Product(Canary::RequestsShareTime),
+    "the requests of an entry get the same value from TIME",
+    &["unique-time"],
+)
+.found_in("all-commands", 20);

@@ -599,6 +599,7 @@ pub const ALL: &[CanarySpec] = &[
     clocks::WALL_TIME_NEVER_STEPS,
     clocks::DOWNTIME_BY_OWN_CLOCK,
     clocks::CLOCK_STEP_COUNTS_AS_DOWNTIME,
+    clocks::REQUESTS_SHARE_TIME,
     // Command semantics.
     CanarySpec::new(
         "latest-ignored",

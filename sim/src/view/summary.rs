@@ -48,6 +48,7 @@ const CHECK_DESCRIPTIONS: &[(&str, &str)] = &[
     ("checker-disagreement", "two checkers disagree about the same history"),
     ("total-balance", "transfers between accounts changed the total"),
     ("limiter-window", "a rate limiter admitted more than its limit"),
+    ("unique-time", "two requests got the same value from TIME"),
     ("limiter-stuck", "a rate limiter never admitted another request"),
     ("availability", "a node did not serve clients after the faults had healed"),
     ("stability", "there was an unnecessary election, snapshot transfer or rejection"),

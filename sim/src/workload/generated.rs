@@ -7,7 +7,7 @@ use steadfast_generate::{Call, GeneratorRng, Step, step};
 
 use super::WorkloadClient;
 use crate::history::Request;
-use crate::history::value::Argv;
+use crate::history::value::{Argv, Value, argv};
 
 /// Returns whether the call reads a key's idle time. The idle time depends on the reads that a node
 /// has served, so the log does not determine the reply.
@@ -17,8 +17,30 @@ fn reads_idle_time(call: &Call) -> bool {
 
 pub(super) async fn use_all_commands(client: &mut WorkloadClient) {
     let depth = client.pipeline_depth();
+    if client.rng.chance(5) {
+        return read_times(client, depth).await;
+    }
     let requests = (0..depth).map(|_| generated_request(client)).collect();
     client.send(requests).await;
+}
+
+/// Reads the time in several requests, some of which only the client's node runs.
+async fn read_times(client: &mut WorkloadClient, count: u64) {
+    let calls = [argv([b"TIME"]), argv([b"EVAL", b"return redis.call('TIME')", b"0"])];
+    let request =
+        |_| Request::logged_transaction(vec![calls[client.rng.below(2) as usize].clone()]);
+    let requests = (0..count).map(request).collect();
+    for outcome in client.send(requests).await {
+        let first = outcome.reply().and_then(|reply| reply.elements().first());
+        let Some([Value::Bulk(seconds), Value::Bulk(micros)]) = first.map(Value::elements) else {
+            continue;
+        };
+        let time = format!("{} s and {} µs", seconds.escape_ascii(), micros.escape_ascii());
+        // After a step back, wall time passes the same values again.
+        if client.bounded_clocks && !client.shared.borrow_mut().times.insert(time.clone()) {
+            client.violated("unique-time", format!("{}: TIME returned {time} twice", client.name));
+        }
+    }
 }
 
 fn generated_request(client: &mut WorkloadClient) -> Request {

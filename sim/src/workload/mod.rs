@@ -36,7 +36,7 @@ pub mod storm;
 mod transactions;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -80,6 +80,8 @@ pub struct SharedClientState {
     fences: fences::FenceMonitor,
     jobs: jobs::JobMonitor,
     limiter: limiter::LimiterMonitor,
+    /// The values that `TIME` has returned.
+    times: BTreeSet<String>,
     /// The violations that the clients have detected.
     pub violations: Vec<Violation>,
     /// The numbers of answered requests, rejected requests and requests with an unknown outcome.

@@ -21,7 +21,7 @@ const CRATES: [Crate; 4] = [
         modules_max: 16,
         layers: &[
             &["base"],
-            &["spec", "types"],
+            &["spec", "types", "level_1"],
             &["rdb", "acl", "script", "keyspace", "shard"],
             &["search"],
             &["state"],

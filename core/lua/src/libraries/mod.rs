@@ -35,10 +35,12 @@ pub(crate) fn install<'a>(lua: Lua<'a>, globals: Table<'a>) {
     }
 }
 
-/// Implements `os.clock`. The result is derived from the instruction count, because real time
+/// Implements `os.clock`. It advances with the instruction count, because real time
 /// differs between replicas.
 fn clock(arguments: Arguments<'_>) -> Result<Results<'_>> {
-    return_one(Value::Number(arguments.lua.instructions() as f64 / INSTRUCTIONS_PER_SECOND as f64))
+    let start = arguments.lua.meter().with_host(|host| host.start_seconds());
+    let elapsed = arguments.lua.instructions() as f64 / INSTRUCTIONS_PER_SECOND as f64;
+    return_one(Value::Number(start + elapsed))
 }
 
 /// Implements `collectgarbage`. Every collection is a full collection, and the options that tune

@@ -3,8 +3,8 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
-/// The largest magnitude that is printed as an integer.
-const INTEGER_MAX: f64 = 4_503_599_627_370_495.0;
+/// The largest magnitude at which a whole number is printed with all its digits.
+const INTEGER_MAX: f64 = (1_u64 << 62) as f64;
 /// The maximum number of significant digits in exponent notation.
 const EXPONENT_DIGITS_MAX: usize = 18;
 
@@ -88,8 +88,8 @@ pub fn printed_as_int(value: f64) -> Option<i64> {
         .then_some(whole)
 }
 
-/// Prints a double like Redis 7.2 and later, with the fewest digits that parse back to the same
-/// value.
+/// Prints a double like Redis 7.2 and later: a whole number up to 2^62 as an integer, and any other
+/// with the fewest digits that parse back to the same value.
 pub fn print_double(value: f64) -> String {
     if value.is_nan() {
         return String::from("nan");
@@ -100,9 +100,11 @@ pub fn print_double(value: f64) -> String {
     if value == 0.0 {
         return String::from(if value.is_sign_negative() { "-0" } else { "0" });
     }
-    if let Some(whole) = printed_as_int(value) {
-        return whole.to_string();
-    }
+    printed_as_int(value).map_or_else(|| print_shortest(value), |whole| whole.to_string())
+}
+
+/// Prints a finite number other than zero with the fewest digits that identify it.
+pub(crate) fn print_shortest(value: f64) -> String {
     let sign = if value < 0.0 { "-" } else { "" };
     let text = format!("{:e}", value.abs());
     let (mantissa, exponent) = text.split_once('e').expect("`{:e}` prints an exponent");
@@ -214,7 +216,11 @@ mod tests {
             (-1.5, "-1.5"),
             (-0.0, "-0"),
             (1e15, "1000000000000000"),
-            (1e16, "1e+16"),
+            (1e16, "10000000000000000"),
+            (1.7e18, "1700000000000000000"),
+            (-177_101_116_729_724_928.0, "-177101116729724928"),
+            (4_611_686_018_427_387_904.0, "4611686018427387904"),
+            (5e18, "5e+18"),
             (12_345_678_901_234_567_890.0, "12345678901234567000"),
             (1e21, "1e+21"),
             (1.5e300, "1.5e+300"),

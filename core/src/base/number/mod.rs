@@ -6,6 +6,7 @@ mod extended;
 
 use alloc::vec::Vec;
 
+pub(crate) use double::print_shortest;
 pub use double::{parse_double, parse_double_loosely, print_digits, print_double, printed_as_int};
 pub use extended::Extended;
 

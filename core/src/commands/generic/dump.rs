@@ -56,7 +56,8 @@ fn dump<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let bytes = value.with_value(rdb::dump_bytes_max);
     view.work().add_bytes(DUMP_WORK_PER_BYTE * bytes);
     view.budget().reserve(bytes)?;
-    Ok(Reply::bulk_owned(value.with_value(|value| rdb::dump(value, view.now_with_offset()))))
+    let (now, level) = (view.now_with_offset(), view.level());
+    Ok(Reply::bulk_owned(value.with_value(|value| rdb::dump(value, now, level))))
 }
 
 fn restore(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {

@@ -120,6 +120,7 @@ fn idletime<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     if view.key_info(key).is_none() {
         return Ok(Reply::Nil);
     }
+    let view = view.counting_lookups(false);
     if view.frequency(key).is_ok() {
         return Err(ReplyError::IDLE_TIME_NOT_TRACKED);
     }

@@ -34,7 +34,7 @@ fn set(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
             );
             continue;
         }
-        let set = settings.set(name, value);
+        let set = settings.set_at(tx.view().level(), name, value);
         set.unwrap_or_else(|| Err(unknown_setting_error(&String::from_utf8_lossy(name))))?;
     }
     tx.configure(settings);

@@ -160,7 +160,7 @@ fn configure(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     load::for_administrator(&tx.view())?;
     let (_subcommand, mut settings) = (args.bytes()?, tx.settings().clone());
     while let Some(name) = args.next_arg() {
-        let set = settings.set(name, args.bytes()?);
+        let set = settings.set_at(tx.view().level(), name, args.bytes()?);
         set.unwrap_or_else(|| Err(unknown_setting_error(&String::from_utf8_lossy(name))))?;
     }
     tx.configure(settings);

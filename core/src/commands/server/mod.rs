@@ -12,6 +12,7 @@ use alloc::vec;
 
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
+use crate::base::stamp::UnixMillis;
 use crate::spec::args::Args;
 use crate::spec::{Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags};
 use crate::txn::{Handler, Txn, View};
@@ -71,7 +72,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "TIME",
             arity: Arity::Exactly(1),
             keys: Keys::None,
-            flags: flags!(FAST | STALE | NONDETERMINISTIC),
+            flags: flags!(FAST | STALE | NONDETERMINISTIC | READS_TIME),
             categories: categories!(),
             handler: Handler::Read(time),
             summary: "Returns the current Unix time in seconds and microseconds.",
@@ -109,11 +110,12 @@ fn swapdb(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::Ok)
 }
 
-/// Replies with seconds and microseconds. Stamps have only millisecond resolution.
+/// Replies with seconds and microseconds. As in Redis, they are constant within a request.
 fn time<'a>(view: &View<'a>, _args: Args<'_>) -> Result<Reply<'a>> {
-    let now = view.wall_offset().to_wall(view.clock());
+    let time_us = view.time_us();
+    let wall_ms = view.wall_offset().to_wall(UnixMillis(time_us / 1000).max(view.clock()));
     let bulk = |number: u64| Reply::bulk_owned(number.to_string());
-    Ok(Reply::Array(vec![bulk(now / 1000), bulk(now % 1000 * 1000)]))
+    Ok(Reply::Array(vec![bulk(wall_ms / 1000), bulk(wall_ms % 1000 * 1000 + time_us % 1000)]))
 }
 
 /// Accepts ASYNC or SYNC. They are equivalent, because memory is always freed in the background.

@@ -40,7 +40,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "XACK",
             arity: Arity::AtLeast(4),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: flags!(FAST | RELEASES),
+            flags: flags!(FAST | RELEASES | COUNTS_HITS),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xack),
             summary: "Marks pending entries as processed for a consumer group, and returns how many \
@@ -53,7 +53,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "XAUTOCLAIM",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_DELETE),
-            flags: flags!(FAST | NONDETERMINISTIC),
+            flags: flags!(FAST | NONDETERMINISTIC | COUNTS_HITS),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xautoclaim),
             summary: "Scans a group's pending entries and reassigns the idle ones to a consumer.",
@@ -65,7 +65,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "XCLAIM",
             arity: Arity::AtLeast(6),
             keys: Keys::at(1, KeyFlags::RW_UPDATE),
-            flags: flags!(FAST | NONDETERMINISTIC),
+            flags: flags!(FAST | NONDETERMINISTIC | COUNTS_HITS),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Write(xclaim),
             summary: "Reassigns the given pending entries to a consumer if they have been idle long \

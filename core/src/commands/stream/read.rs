@@ -33,7 +33,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "XREAD",
             arity: Arity::AtLeast(4),
             keys: Keys::Streams { from: 1 },
-            flags: flags!(BLOCKING),
+            flags: flags!(BLOCKING | COUNTS_HITS),
             categories: categories!(READ | STREAM),
             handler: Handler::Block {
                 run: xread,
@@ -52,7 +52,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             name: "XREADGROUP",
             arity: Arity::AtLeast(7),
             keys: Keys::Streams { from: 4 },
-            flags: flags!(BLOCKING),
+            flags: flags!(BLOCKING | COUNTS_HITS),
             categories: categories!(WRITE | STREAM),
             handler: Handler::Block {
                 run: xreadgroup,

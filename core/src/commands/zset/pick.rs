@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 
 use super::range::members_reply;
 use crate::base::error::{ReplyError, Result};
-use crate::base::number::print_double;
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
 use crate::commands::options::count::signed_count;
 use crate::commands::options::random::{self, CHOSEN_BYTES, REPEATED_MAX};
 use crate::commands::options::scan::{self, ScanOptions, ScanTarget};
+use crate::level_1::print_score_at;
 use crate::spec::args::Args;
 use crate::txn::View;
 use crate::types::{Zset, ZsetRef};
@@ -55,7 +55,8 @@ pub(super) fn zscan<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>
         view.work().visit(1);
         if options.accepts(view, member) {
             // The score is a bulk string in both RESP2 and RESP3.
-            found.extend([Reply::bulk(member), Reply::bulk_owned(print_double(score))]);
+            let score = print_score_at(view.level(), score);
+            found.extend([Reply::bulk(member), Reply::bulk_owned(score)]);
         }
     });
     Ok(scan::reply(next, found))

@@ -18,6 +18,7 @@ mod words;
 
 use alloc::boxed::Box;
 use alloc::rc::{Rc, Weak};
+use alloc::vec::Vec;
 use core::cell::RefCell;
 
 pub(crate) use contents::Totals;
@@ -186,6 +187,14 @@ impl Index {
     pub(super) fn has_fields_of(&self, key: &[u8]) -> bool {
         self.schema.filter.is_none()
             || self.contents.borrow().find(key).is_none_or(|it| it.1.status() != Status::Excluded)
+    }
+
+    /// Returns the keys whose documents have an invalid field, or on which the filter has failed.
+    pub(super) fn invalid_keys(&self) -> Vec<Vec<u8>> {
+        let contents = self.contents.borrow();
+        let [_, hidden] = contents.id_sets();
+        let documents = hidden.iter().map(|id| contents.document(id));
+        documents.filter(|it| it.status() == Status::Invalid).map(|it| it.key().to_vec()).collect()
     }
 
     /// Returns whether the index must have a document for the item at `location`.

@@ -20,7 +20,8 @@ use crate::base::cost::EXCESS_MAX;
 use crate::base::error::Result;
 use crate::base::meter::Meter;
 use crate::base::xxh3::xxh3_64;
-use crate::search::limits::UpdateLimits;
+use crate::level_1;
+use crate::search::limits::{UpdateCause, UpdateLimits};
 use crate::search::scalar::Scalar;
 use crate::search::schema::{FieldKind, KeyFilter, Schema};
 use crate::search::source::{FieldLocator, Source};
@@ -30,10 +31,16 @@ use crate::types::value::ItemRef;
 /// per byte of the parsed document. A field that needs more is skipped.
 const PATH_WORK: usize = 2 << 20;
 const PATH_WORK_PER_BYTE: usize = 32;
-/// The memory and the work that `FILTER` and `SCORE_FIELD` may take. They are also evaluated when a
-/// hash field expires, where no request pays for them.
-const RULE_BYTES_MAX: u64 = 1 << 20;
-const RULE_WORK_MAX: u64 = 16 << 20;
+/// The memory that `FILTER` and `SCORE_FIELD` may take for any key. For a large key, it is doubled
+/// until it reaches a multiple of the key's size. The bound is needed because they are also evaluated
+/// when a hash field expires, where no request pays for them.
+const RULE_BYTES: u64 = 1 << 20;
+const RULE_BYTES_PER_KEY_BYTE: u64 = 16;
+/// The work that they may take for each byte of that memory.
+const RULE_WORK_PER_BYTE: u64 = 16;
+
+const FILTER_TOO_EXPENSIVE: &str = "ERR the FILTER of a search index needs too much memory or \
+    work for this key; the request was not applied. Create the index with a simpler filter";
 
 /// Decides whether to read a field from its key, given the number of the field and whether the old
 /// document has it. A field that is not read stays as it is.
@@ -62,8 +69,8 @@ impl Update<'_> {
         fields.resize(schema.fields.len(), Cow::default());
         limits.work.visit(fields.len());
         let path_work_max = self.path_work_max()?;
-        let (mut status, score) =
-            catch_panic(AssertUnwindSafe(|| self.apply_rules())).unwrap_or((Status::Invalid, 0.0));
+        let (mut status, score) = catch_panic(AssertUnwindSafe(|| self.apply_rules()))
+            .unwrap_or(Ok((Status::Invalid, 0.0)))?;
         // A key with expiring fields may come to pass the filter when it cannot be indexed.
         let needs_fields = status != Status::Excluded || record.value.as_ttl_hash().is_some();
         let (mut has_changed, mut has_new_text) = (false, false);
@@ -109,11 +116,38 @@ impl Update<'_> {
         }))
     }
 
-    /// Evaluates `FILTER` and `SCORE_FIELD`. The result depends only on the item.
-    fn apply_rules(&self) -> (Status, f32) {
+    /// Evaluates `FILTER` and `SCORE_FIELD`. The result depends only on the item and the level.
+    ///
+    /// # Errors
+    /// The memory budget is exceeded, or a write would leave its key out of the index.
+    fn apply_rules(&self) -> Result<(Status, f32)> {
+        let &UpdateLimits { budget, level, cause, .. } = self.limits;
+        let mut bytes = RULE_BYTES;
+        loop {
+            let (status, score) = self.apply_rules_within(bytes);
+            if status != Status::Invalid || level_1::skips_large_filter_input(level) {
+                return Ok((status, score));
+            }
+            if bytes >= RULE_BYTES_PER_KEY_BYTE * self.item.record.value.used_bytes() as u64 {
+                if cause != UpdateCause::Write {
+                    return Ok((status, score));
+                }
+                budget.fail_with(FILTER_TOO_EXPENSIVE);
+                return Err(Budget::EXCEEDED);
+            }
+            bytes *= 2;
+            if cause != UpdateCause::Upkeep {
+                budget.temporarily(|| budget.reserve(bytes as usize))?;
+            }
+        }
+    }
+
+    /// Returns [`Status::Invalid`] if the filter needs more than `bytes_max`, or too much work.
+    fn apply_rules_within(&self, bytes_max: u64) -> (Status, f32) {
         let (schema, budget) = (self.schema, Budget::default());
-        budget.start(0, RULE_BYTES_MAX);
-        let meter = &Meter::with_limit(&budget, self.limits.work, RULE_WORK_MAX);
+        budget.start(0, bytes_max);
+        let work_max = EXCESS_MAX.min(RULE_WORK_PER_BYTE * bytes_max);
+        let meter = &Meter::with_limit(&budget, self.limits.work, work_max);
         let read = |name: &Vec<u8>| {
             let locator = FieldLocator::new(schema, name, meter)?;
             self.source.field(self.item.key, &locator, false, meter)
@@ -213,12 +247,13 @@ mod tests {
     use super::*;
     use crate::base::cost::Work;
     use crate::base::stamp::NEVER;
+    use crate::entry::SEMANTICS_LEVEL;
     use crate::types::value::{InlineValue, RecordRef, ValueRef};
 
     #[test]
     fn key_is_left_out_if_reading_it_panics() {
         let (budget, work) = (Budget::unlimited(), Work::default());
-        let limits = &UpdateLimits::new(&budget, &work);
+        let limits = &UpdateLimits::new(&budget, &work, SEMANTICS_LEVEL, UpdateCause::Write);
         let record = RecordRef {
             value: ValueRef::Inline(InlineValue::Hash(b"\x01a\x041234")),
             expires_at: NEVER,

@@ -100,8 +100,8 @@ impl KeyspaceStats {
         self.lookups.get()
     }
 
-    /// Resets the lookup counts to `before`. Used to discard lookups that were made by a write or
-    /// that will be repeated.
+    /// Resets the lookup counts to `before`. Used to discard lookups that another run or another node
+    /// counts.
     pub fn reset_lookups(&self, before: LookupCounts) {
         self.lookups.set(before);
     }

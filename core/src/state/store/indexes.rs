@@ -12,7 +12,7 @@ use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::search::index::Index;
 use crate::search::index::backfill::Backfill;
 use crate::search::indexes::Center;
-use crate::search::limits::UpdateLimits;
+use crate::search::limits::{UpdateCause, UpdateLimits};
 use crate::spec::Categories;
 use crate::state::tables::indexes::{IndexUndo, can_continue_backfill, put_index, reset_index};
 use crate::state::undo::Undo;
@@ -31,10 +31,10 @@ impl State {
     #[inline(never)]
     fn update_indexes(&mut self, written: Option<&[&[u8]]>) {
         self.mutate(
-            |Self { replicated: Replicated { keyspace, indexes, .. }, pending, .. }| {
+            |Self { replicated: Replicated { keyspace, indexes, level, .. }, pending, .. }| {
                 let (budget, undo, first) =
                     (&pending.budget, &mut pending.undo, pending.first_revision);
-                let limits = UpdateLimits::new(budget, &pending.work);
+                let limits = UpdateLimits::new(budget, &pending.work, *level, UpdateCause::Write);
                 for (location, change) in keyspace.take_changed_keys() {
                     let (item, before) =
                         (keyspace.item(location), indexes.used_bytes() + undo.bytes());
@@ -83,12 +83,25 @@ impl State {
     pub(in crate::state) fn shrink_indexes(&mut self) {
         for location in self.replicated.keyspace.take_changed_keys().into_keys() {
             if !is_injected(Canary::IndexMissesExpiry) {
-                let Replicated { keyspace, indexes, .. } = &mut self.replicated;
-                let bytes =
-                    indexes.shrink((location, &keyspace.item(location)), &self.pending.work);
+                let bytes = self.shrink_documents(location);
                 self.charge_due_item(bytes);
             }
         }
+    }
+
+    /// Evaluates the filters again for the keys that they have failed on. A new level can have other
+    /// limits, and the indexes must equal those that a replica builds from a snapshot.
+    pub(super) fn filter_invalid_documents(&mut self) {
+        for key in self.indexes.invalid_filtered_keys() {
+            let location = self.keyspace.find(INDEXED_DB, &key).expect("a document has a key");
+            self.shrink_documents(location);
+            self.commit();
+        }
+    }
+
+    fn shrink_documents(&mut self, location: Location) -> usize {
+        let Replicated { keyspace, indexes, level, .. } = &mut self.replicated;
+        indexes.shrink((location, &keyspace.item(location)), &self.pending.work, *level)
     }
 
     pub(in crate::state) fn replace_index(&mut self, name: &[u8], index: Option<Index>) {
@@ -115,7 +128,8 @@ impl State {
     pub(crate) fn step_backfill(&mut self, name: &[u8]) -> Option<Backfill> {
         let before = self.held_bytes();
         let outcome = self.mutate(|Self { replicated, pending, .. }| {
-            let limits = UpdateLimits::new(&pending.budget, &pending.work);
+            let (level, cause) = (replicated.level, UpdateCause::Build);
+            let limits = UpdateLimits::new(&pending.budget, &pending.work, level, cause);
             replicated.indexes.change(name, |name, index| {
                 let step = AssertUnwindSafe(|| index.step_backfill(&replicated.keyspace, &limits));
                 let result = pending.budget.temporarily(|| catch_panic(step))?;

@@ -4,7 +4,9 @@
 use alloc::vec::Vec;
 
 use super::State;
+use crate::base::canary::{Canary, is_injected};
 use crate::base::stamp::{NEVER, Stamp, UnixMillis};
+use crate::level_1;
 use crate::shard::REVISION_BITS;
 use crate::state::gateways::Gateways;
 use crate::state::pubsub::Subscriber;
@@ -22,6 +24,7 @@ impl State {
         self.replicated.stamp = Stamp { time, ..stamp };
         self.local.lru.set_time(time.0);
         self.local.stats.begin_entry();
+        self.request.time.begin_entry();
     }
 
     /// Records that the entry at `index` is applied.
@@ -31,8 +34,19 @@ impl State {
         self.replicated.keyspace.shrink_scratch();
     }
 
+    /// Uses up the value of `TIME` that a committed request has read.
+    #[cold]
+    pub(crate) fn advance_time(&mut self) {
+        if !level_1::shares_time(self.level) && !is_injected(Canary::RequestsShareTime) {
+            self.replicated.last_time_us = self.next_time_us();
+        }
+    }
+
     pub(crate) fn raise_level(&mut self, level: u32) {
-        self.replicated.level = self.level.max(level);
+        if level > self.level {
+            self.replicated.level = level;
+            self.filter_invalid_documents();
+        }
     }
 
     /// Sets the id and the hash key of a new cluster.

@@ -157,7 +157,8 @@ fn take_key(state: &mut State, location: Location, fields: &mut FieldWriter) -> 
     budget.reserve(KEY_BYTES + item.key.len())?;
     let value = item.record.value.with_value(|value| {
         budget.temporarily(|| {
-            budget.reserve(rdb::dump_bytes_max(value)).map(|()| rdb::encode_for_move(value))
+            let reserved = budget.reserve(rdb::dump_bytes_max(value));
+            reserved.map(|()| rdb::encode_for_move(value, state.level))
         })
     })?;
     budget.reserve(value.len())?;

@@ -21,7 +21,7 @@ use crate::base::stamp::NEVER;
 use crate::search::index::Index;
 use crate::search::index::backfill::{Backfill, MemoryConditions};
 use crate::search::indexes::Center;
-use crate::search::limits::UpdateLimits;
+use crate::search::limits::{UpdateCause, UpdateLimits};
 use crate::search::schema::Schema;
 use crate::state::{Replicated, State};
 
@@ -243,7 +243,9 @@ pub(in crate::state) fn put_index(
 pub(crate) fn index_restored_keys(state: &mut Replicated, budget: &Budget) {
     for location in state.keyspace.take_changed_keys().into_keys() {
         let item = state.keyspace.item(location);
-        state.indexes.restore((location, &item), &UpdateLimits::new(budget, &Work::default()));
+        let work = Work::default();
+        let limits = UpdateLimits::new(budget, &work, state.level, UpdateCause::Build);
+        state.indexes.restore((location, &item), &limits);
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod queue_rules;
 pub(crate) mod sessions;
 pub(crate) mod shards;
 pub(crate) mod suspended_clients;
+pub(crate) mod version_0_1;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};

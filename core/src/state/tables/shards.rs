@@ -53,7 +53,7 @@ pub struct Definitions {
 impl Definitions {
     pub(crate) fn of(state: &Replicated) -> Self {
         let (mut settings, mut users) = (Vec::new(), Vec::new());
-        state.settings.write(&mut settings);
+        state.settings.write(state.level, &mut settings);
         state.users.write(&mut users);
         let mut fields = FieldWriter::default();
         fields.bytes(&settings).bytes(&users);
@@ -91,6 +91,7 @@ pub(crate) fn install_definitions(
     let ([encoded_settings, users, tables @ ..], indexes) =
         lists.split_first_chunk::<{ 2 + COPIED_TABLES.len() }>()?;
     settings.read(encoded_settings).then_some(())?;
+    settings.limit_to(state.level); // shards are finalized one at a time
     let users = Users::read(users, commands)?;
     let (mut names, mut changed) = (BTreeSet::new(), Vec::new());
     for definition in indexes.iter().map(|it| decode_list(it)) {

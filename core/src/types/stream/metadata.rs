@@ -25,6 +25,7 @@ use alloc::vec::Vec;
 
 use super::id::{StreamId, put_ordered, read_ordered};
 use super::nodes::StreamNode;
+use crate::base::xxh3::xxh3_64;
 use crate::types::btree::Tree;
 use crate::types::packed::Packed;
 use crate::types::sorted::SortedTree;
@@ -404,12 +405,27 @@ impl StreamMetadata {
         if bytes > (NAMES_BASE_BYTES + entry_bytes / ENTRY_BYTES_PER_NAME_BYTE) as u64 {
             return None;
         }
-        let number = self.count_prefix(&[NAMES]) as u64;
+        let last = self.last(&[NAMES]).1.and_then(|mut record| read_ordered(&mut record));
+        let number = last.map_or(0, |last| last + 1);
         self.put(key(NAMES, &[number]), &[], names.bytes());
         self.put(by_hash, &[number], &[]);
         header.names_bytes = bytes;
         self.set_header(header);
         Some(number)
+    }
+
+    /// Returns the numbers of the shared name lists.
+    pub(super) fn name_numbers(&self) -> impl Iterator<Item = u64> {
+        self.scan_prefix(key(NAMES, &[]), &[NAMES]).filter_map(|mut it| read_ordered(&mut it))
+    }
+
+    /// Removes a shared name list. The caller must ensure that no entry still refers to it.
+    pub(super) fn remove_names(&mut self, number: u64) {
+        let names = self.names(number).expect("the caller has found the list");
+        let (hash, bytes, header) = (xxh3_64(names), names.len() as u64, self.header());
+        self.remove(&key(NAMES, &[number]));
+        self.remove(&key(NAMES_BY_HASH, &[hash]));
+        self.set_header(StreamHeader { names_bytes: header.names_bytes - bytes, ..header });
     }
 
     /// Removes all shared name lists. The caller must ensure that no entry still refers to them.

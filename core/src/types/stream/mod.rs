@@ -11,6 +11,7 @@ mod metadata;
 mod nodes;
 mod progress;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 pub(crate) use entry::StreamEntry;
@@ -172,6 +173,26 @@ impl Stream {
         self.entries.remove_range(0, count, &mut |_| {});
         self.drop_trimmed_nodes();
         self.clear_names_if_empty();
+    }
+
+    /// Returns the numbers of the shared name lists that only deleted entries have used.
+    pub(crate) fn unused_names(&self) -> BTreeSet<u64> {
+        let mut unused: BTreeSet<u64> = self.metadata.name_numbers().collect();
+        let mut entries = self.entries().iter_from(0);
+        while !unused.is_empty()
+            && let Some(entry) = entries.next()
+        {
+            StreamEntry::read(entry, |number| {
+                unused.remove(&number);
+                None
+            });
+        }
+        unused
+    }
+
+    /// Removes a name list that [`Self::unused_names`] has returned.
+    pub(crate) fn remove_names(&mut self, number: u64) {
+        self.metadata.remove_names(number);
     }
 
     fn clear_names_if_empty(&mut self) {

@@ -734,7 +734,8 @@ fn help_resetstat_and_raft_errors() {
 fn every_local_command_is_tested() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node");
     let files = fs::read_dir(dir).expect("list test directory");
-    let texts = files.map(|file| fs::read_to_string(file.expect("read directory entry").path()));
+    let paths = files.map(|file| file.expect("read directory entry").path());
+    let texts = paths.filter(|path| path.is_file()).map(fs::read_to_string);
     let texts: String = texts.map(|text| text.expect("read test file")).collect();
     let texts = (texts.replace("\", \"", " ") + &texts).to_ascii_uppercase();
     let is_tested = |name: &str| {

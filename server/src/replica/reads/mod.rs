@@ -17,6 +17,7 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::state::time::TimeShare;
 use steadfast_replication::api::DriverRequest;
 use steadfast_replication::types::Role;
 
@@ -41,6 +42,8 @@ pub(super) struct PendingReads {
     /// Whether that request has yet to be sent.
     is_tick_queued: bool,
     seed: Cell<u64>,
+    /// When a read was last offered a value for `TIME`, on the monotonic clock.
+    time_offered_at: Cell<Duration>,
 }
 
 impl PendingReads {
@@ -50,6 +53,7 @@ impl PendingReads {
             tick_requested_at: None,
             is_tick_queued: false,
             seed: Cell::new(0),
+            time_offered_at: Cell::new(Duration::ZERO),
         }
     }
 
@@ -128,11 +132,28 @@ impl Replica {
         }
     }
 
+    /// Chooses the microseconds that `TIME` returns to the next read.
+    pub(crate) fn offer_read_time(&self, env: &Env) {
+        /// Enough for a period, and an end for a clock that stands still.
+        const CLOCK_READS_MAX: usize = 1000;
+        let (lower, higher) = self.status().members_around(self.node_id());
+        let share = TimeShare { rank: lower as u64, members: (lower + 1 + higher) as u64 };
+        let mut now = env.now();
+        if self.machine.has_used_read_time() {
+            // A pipeline that used up the values faster would push them ahead of the clock.
+            let due = self.reads.time_offered_at.get() + Duration::from_micros(share.period_us());
+            let mut readings = std::iter::repeat_with(|| env.now()).take(CLOCK_READS_MAX);
+            now = readings.find(|now| *now >= due).unwrap_or(now);
+        }
+        self.reads.time_offered_at.set(now);
+        self.machine.offer_read_time(self.status().log_time_us_at(now), share);
+    }
+
     /// Returns a new seed for a read that makes a random choice.
     #[inline]
     pub(crate) fn read_seed(&self) -> u64 {
         self.reads.seed.set(self.reads.seed.get().wrapping_add(0x9E37_79B9_7F4A_7C15));
-        self.reads.seed.get()
+        self.reads.seed.get() ^ self.node_id().rotate_right(16) // no two members draw the same
     }
 
     /// Makes a read wait until the state has reached `index`. Without an index, the read joins the

@@ -1,0 +1,31 @@
+//! What semantics level 1 (version 0.2.0) does differently from today's code. A log of that level
+//! replays only under its own rules, so nothing here may change or go away.
+
+use alloc::string::String;
+
+use crate::base::number::{print_double, print_shortest};
+use crate::entry::FIRST_LEVEL;
+
+/// The number of replicated settings, which all count toward the digest.
+pub(crate) const SETTINGS: usize = 14;
+
+/// Whether `TIME` gives all requests of a millisecond the same value, and `os.clock` starts at 0.
+pub(crate) const fn shares_time(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
+/// Whether a key is left out of an index if the `FILTER` needs more than 1 MiB for it.
+pub(crate) const fn skips_large_filter_input(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
+/// Whether a purge keeps the field names of deleted stream entries.
+pub(crate) const fn keeps_stream_names(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
+/// Prints a score that can become part of the state. Level 1 prints no integer from 2^52 on in full.
+pub fn print_score_at(level: u32, score: f64) -> String {
+    let is_large = score.is_finite() && score.abs() >= (1_u64 << 52) as f64;
+    if level == FIRST_LEVEL && is_large { print_shortest(score) } else { print_double(score) }
+}

@@ -1,0 +1,41 @@
+//! `RAFT PURGE`: erases the deleted data that the state itself still holds. A node then replaces its
+//! files with a new snapshot.
+
+use alloc::vec::Vec;
+
+use super::State;
+use super::tables::sessions::purge_replies;
+use crate::base::key_hash::SLOTS;
+use crate::keyspace::Location;
+use crate::level_1;
+use crate::types::Stream;
+use crate::types::value::CollectionVariant;
+
+/// Purges the state between two requests.
+pub(crate) fn purge(state: &mut State) {
+    purge_replies(state);
+    if level_1::keeps_stream_names(state.level) {
+        return;
+    }
+    let databases = state.keyspace.databases().replicated().filter(|(_, it)| it.key_count() > 0);
+    for db in databases.map(|(db, _)| db).collect::<Vec<_>>() {
+        for slot in 0..SLOTS as u16 {
+            for position in 0..state.keyspace.db(db).slots().at(slot).len() {
+                purge_field_names(state, Location { db, slot, position });
+            }
+        }
+    }
+}
+
+/// Erases the field names of the deleted entries of a key, if it is a stream.
+fn purge_field_names(state: &mut State, location: Location) {
+    let value = state.keyspace.item(location).record.value;
+    let Some(stream) = value.as_collection().and_then(Stream::of) else { return };
+    // One edit for each list, so that the undo list stays small.
+    for number in stream.unused_names() {
+        state.change_with_visibility(location, false, |value| {
+            (Stream::of_mut(value).expect("the key is a stream").remove_names(number), true)
+        });
+        state.commit();
+    }
+}
