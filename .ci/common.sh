@@ -6,8 +6,6 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 tools=$(realpath --canonicalize-missing "${STEADFAST_TOOLS:-$target/tools}")
 export STEADFAST_TOOLS=$tools
 version=$(sed --quiet 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-# Where the format number is defined.
-format_file=core/base/src/format.rs format_line='^pub const FORMAT: u8 = '
 
 # Builds a binary in target/debug, from the libraries of `cargo test`. With `--package`, Cargo would compile the dependencies again.
 build_dev() {

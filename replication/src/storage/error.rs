@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fmt, io};
 
 use steadfast_base::coverage::{self, Mark};
-use steadfast_base::format::{FORMAT, last_version_of};
+use steadfast_base::format::FORMAT;
 
 /// An error in the data directory or one of its files.
 ///
@@ -32,7 +32,7 @@ pub enum StoreError {
     },
     /// An intact file has a format that this release does not read.
     #[error("{file} has format {format}, and this version reads format {FORMAT}. The file is intact, \
-             and nothing was changed. {}", advice_for_format(*.format))]
+             and nothing was changed. {}", advice_for_format(.file, *.format))]
     OtherFormat {
         /// The path of the file.
         file: String,
@@ -124,18 +124,18 @@ impl StoreError {
     }
 }
 
-fn advice_for_format(format: u8) -> String {
-    match last_version_of(format) {
-        Some(version) => format!(
-            "Go back to version {version}, which can export the data. Then follow \"Move data to a \
-             new format\" in docs/upgrades.md, for all nodes of a cluster at once"
-        ),
-        None => {
-            "It was written by a newer release, so use that release. To restore an older backup \
-                 instead, empty the directory first"
-                .to_owned()
-        }
+fn advice_for_format(file: &str, format: u8) -> String {
+    if format > FORMAT {
+        return "It was written by a newer release, so use that release. To restore an older \
+                backup instead, empty the directory first"
+            .to_owned();
     }
+    let directory = file.rsplit_once('/').map_or(".", |(directory, _)| directory);
+    format!(
+        "It is from before version 0.2.0. Convert it with the program that wrote it: `steadfast \
+         migrate --dir {directory} --old-binary OLD_BINARY --output NEW_DIR`. For a cluster, stop \
+         all nodes, and give a --dir for each. See docs/upgrades.md"
+    )
 }
 
 fn describe_io_error(

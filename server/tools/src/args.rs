@@ -16,6 +16,7 @@ use crate::offline::archive::ArchiveArgs;
 use crate::offline::export::ExportArgs;
 use crate::offline::history::HistoryCommand;
 use crate::offline::inspect::InspectTarget;
+use crate::offline::migrate::MigrateArgs;
 use crate::offline::recover::RecoverArgs;
 use crate::paths::PathKind;
 use crate::redis_cli::cli_options;
@@ -159,6 +160,8 @@ pub(crate) enum Command {
     /// Build a new data directory from the directories of stopped nodes. Use this after quorum loss
     /// or corruption, or if a request in the log cannot be applied.
     Recover(RecoverArgs),
+    /// Convert the data directories or the archive of version 0.1.0 into a new data directory.
+    Migrate(MigrateArgs),
     /// Container entry point. Like the official Redis image, it accepts server flags, a
     /// configuration file, or a program to run.
     #[command(disable_help_flag = true, disable_version_flag = true)]
@@ -322,6 +325,7 @@ mod tests {
         let tools = "backup, restore, restore --to 1 --dir, import, export, export f --dir, check, \
                      archive --to, archive --to a --dir, history list --dir, history purge --dir, \
                      recover --output o --dir, recover --dir d --output, inspect log, \
+                     migrate --old-binary b --output o --dir, \
                      inspect snapshot, cluster secret, dev --dir";
         for tool in tools.split(", ") {
             let line = format!("steadfast {tool} ftp://me:hidden@host/a");

@@ -31,7 +31,7 @@ use steadfast_server::start;
 
 use args::{Command, CommandLine, server_options, server_version};
 use offline::past::DirArgs;
-use offline::{archive, check, export, history, inspect, recover};
+use offline::{archive, check, export, history, inspect, migrate, recover};
 
 /// Runs the command in the process's arguments, and returns its exit code. `allocator` must be the
 /// global allocator.
@@ -74,6 +74,7 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         Command::History(command) => history::run(&command),
         Command::Archive(args) => archive::run(&args),
         Command::Recover(args) => recover::run(&args),
+        Command::Migrate(args) => migrate::run(&args),
         Command::Container(args) => entrypoint::run(&args.args),
         Command::Server(args) => serve(&args.args, allocator),
         Command::Completions { shell } => print(&CommandLine::completions(shell)),
@@ -88,7 +89,8 @@ fn spill_dir(command: &Command) -> Option<PathBuf> {
         Command::Undo(args) => Some(args.to_restore().dirs()[0].temporary_dir()),
         Command::Export(args) => Some(args.dir.temporary_dir()),
         Command::History(command) => command.replayed_dir().map(DirArgs::temporary_dir),
-        Command::Recover(args) => Some(args.temporary_dir()),
+        Command::Recover(args) => Some(recover::temporary_dir(&args.output)),
+        Command::Migrate(args) => Some(recover::temporary_dir(&args.output)),
         // These hold one value or entry at a time, and also work on a read-only file system.
         Command::Backup(_)
         | Command::Check { .. }

@@ -39,6 +39,11 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("server/tools/src/bucket/http.rs", "certificate", "the TLS library has only a text here"),
     ("server/tools/src/client/mod.rs", "failed to lookup", "shortens an error of the resolver"),
     ("server/tools/src/client/mod.rs", "ERR AUTH <password>", FROM_REDIS),
+    (
+        "server/tools/src/offline/migrate/old_program.rs",
+        "line",
+        "shortens a report of version 0.1.0",
+    ),
     ("server/tools/src/redis_cli/keyspace.rs", "ERR no such key", FROM_REDIS),
     ("server/tools/src/transfer/psync.rs", "not an integer", "the reply of another server"),
     ("server/tools/src/transfer/source.rs", ", with args", HIDES_ARGUMENTS),

@@ -5,14 +5,11 @@
 //!
 //! `.ci/record-formats` writes the files of a new minor release, once its version has no
 //! pre-release part.
-//!
-//! The files in `tests/steadfast-0.1.0` never change. Their RDB backups must always load.
 
 mod keys;
 mod situations;
 mod stages;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,9 +20,7 @@ use steadfast_core::entry::SEMANTICS_LEVEL;
 
 use self::stages::{Stage, take_snapshot, wait_until_in_sync};
 use crate::blocking::blocked_client;
-use crate::harness::{
-    Client, Node, TempDir, format_reply, free_port, query, startup_error, steadfast, wait_for,
-};
+use crate::harness::{Client, Node, TempDir, format_reply, free_port, query, steadfast, wait_for};
 
 /// The release under development.
 const CURRENT_RELEASE: &str =
@@ -452,50 +447,4 @@ fn recovered_archives_of_all_releases_give_the_same_data() {
 #[test]
 fn backups_of_all_releases_give_the_same_data() {
     releases().iter().for_each(|release| check_backups(release));
-}
-
-pub(crate) fn first_version_dir() -> PathBuf {
-    golden_dir().with_file_name("steadfast-0.1.0")
-}
-
-#[test]
-fn backup_of_the_first_version_loads() {
-    let (release, dir) = (first_version_dir(), TempDir::new());
-    check_rdb_backup(&release);
-    fs::copy(release.join("backup.rdb"), dir.path().join("dump.rdb")).expect("copy file");
-    check_replies(&Node::start(dir.path(), &[]), &release, "data.txt", "dump.rdb");
-}
-
-/// Returns the contents of each file in a directory that has no subdirectories.
-pub(crate) fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = fs::read_dir(dir).expect("list directory").flatten().map(|entry| entry.path());
-    paths.map(|path| (path.clone(), fs::read(path).expect("read file"))).collect()
-}
-
-#[test]
-fn older_format_is_refused_unchanged_and_the_error_names_its_version() {
-    let (port, peer) = (free_port().to_string(), free_port());
-    let members = format!("1=127.0.0.1:{peer},2=127.0.0.1:1,3=127.0.0.1:2");
-    let elsewhere = TempDir::new();
-    let output = elsewhere.path().join("output").display().to_string();
-    let commands: [(&str, &[&str]); 9] = [
-        ("node", &["server", "--port", &port, "--dir"]),
-        ("node", &["server", "--port", &port, "--import-redis", "newer", "--dir"]),
-        ("node", &["server", "--port", &port, "--node-id", "1", "--cluster", &members, "--dir"]),
-        ("node", &["check"]),
-        ("node", &["export", &output, "--dir"]),
-        ("node", &["recover", "--output", &output, "--dir"]),
-        ("archive", &["export", &output, "--to", "latest", "--dir"]),
-        ("archive", &["history", "list", "--dir"]),
-        ("node", &["archive", "--once", "--to", &output, "--dir"]),
-    ];
-    for (source, command) in commands {
-        let dir = TempDir::new();
-        copy(&first_version_dir().join(source), dir.path());
-        fs::write(dir.path().join("lock"), "").expect("write file");
-        let before = contents(dir.path());
-        let error = startup_error(&[command, &[&dir.path().display().to_string()]].concat());
-        assert!(error.contains("Go back to version 0.1.0"), "{command:?}: {error}");
-        assert!(contents(dir.path()) == before, "{command:?} has changed the directory");
-    }
 }

@@ -87,4 +87,5 @@ mod unauthenticated;
 mod unavailable;
 mod unique_time;
 mod unix_socket;
+mod version_0_1;
 mod wait_and_save;

@@ -7,6 +7,7 @@ pub(crate) mod export;
 pub(crate) mod history;
 pub(crate) mod inspect;
 mod logged_requests;
+pub(crate) mod migrate;
 pub(crate) mod past;
 pub(crate) mod recover;
 mod replay;

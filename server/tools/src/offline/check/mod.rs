@@ -2,7 +2,7 @@
 //! Read-only.
 
 mod archive;
-mod rdb;
+pub(super) mod rdb;
 
 use std::error::Error;
 use std::fmt::Display;

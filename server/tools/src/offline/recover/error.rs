@@ -12,7 +12,7 @@ use crate::offline::replay::{ReplayError, Skip};
 
 /// An error that prevented the new data directory from being written.
 #[derive(Debug, Error)]
-pub(super) enum RecoverError {
+pub(in crate::offline) enum RecoverError {
     #[error("--dir {} is given twice.", .0.display())]
     DuplicateInput(PathBuf),
     #[error("cannot determine which cluster {} belongs to. Omit it, or pass it as the only --dir.", .0.display())]

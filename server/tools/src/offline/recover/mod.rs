@@ -7,7 +7,7 @@
 mod error;
 mod inputs;
 mod omitted;
-mod output;
+pub(super) mod output;
 mod shard;
 
 use std::collections::BTreeSet;
@@ -19,11 +19,12 @@ use steadfast_core::base::stamp::Stamp;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::Point;
+use steadfast_server::os::fill_entropy;
 use steadfast_server::os::logging::format_date;
-use steadfast_server::os::{fill_entropy, temporary_dir_on_disk};
 
-use error::RecoverError;
+pub(super) use error::RecoverError;
 use inputs::InputDirs;
+pub(crate) use output::temporary_dir;
 use shard::{SeenShards, ShardOutputs};
 
 use crate::offline::exit_code;
@@ -55,14 +56,6 @@ pub(crate) struct RecoverArgs {
     /// Write the new directory even if it may lack acknowledged writes.
     #[arg(long)]
     pub(crate) accept_loss: bool,
-}
-
-impl RecoverArgs {
-    /// Returns a writable directory on a disk, other than the input directories.
-    pub(crate) fn temporary_dir(&self) -> PathBuf {
-        let existing = self.output.ancestors().find(|dir| dir.is_dir());
-        temporary_dir_on_disk(existing.unwrap_or_else(|| ".".as_ref()))
-    }
 }
 
 /// Runs the tool. The report goes to standard output, and errors go to standard error.
@@ -236,7 +229,7 @@ fn read_archive(args: &RecoverArgs, dir: &Path) -> Result<RecoveredState, Recove
 }
 
 /// Returns what the operator must do with a new directory.
-fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
+pub(super) fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
     let (dir, to) = (dir.display(), machine.applied_index());
     let Some(layout) = machine.shard() else {
         return format!(
@@ -266,7 +259,7 @@ fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
 }
 
 /// Returns a random nonzero ID.
-fn random_id() -> Result<u128, RecoverError> {
+pub(super) fn random_id() -> Result<u128, RecoverError> {
     let mut bytes = [0; 16];
     fill_entropy(&mut bytes).map_err(RecoverError::Entropy)?;
     Ok(u128::from_le_bytes(bytes).max(1))

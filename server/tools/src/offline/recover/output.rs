@@ -1,5 +1,5 @@
-//! The output directory of `steadfast recover`. It is written in place instead of being renamed
-//! into place, because it is often a mounted volume.
+//! The output directory of `steadfast recover` and `migrate`. It is written in place instead of being
+//! renamed into place, because it is often a mounted volume.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::storage::{LogConfig, create};
-use steadfast_server::os::FileDisk;
+use steadfast_server::os::{FileDisk, temporary_dir_on_disk};
 
 use super::RecoverError;
 use crate::offline::replay::ReplayError;
@@ -19,8 +19,14 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// unused data directory may contain them.
 const IGNORED: [&str; 2] = ["lost+found", "lock"];
 
+/// Returns a writable directory on a disk, other than the input directories.
+pub(crate) fn temporary_dir(output: &Path) -> PathBuf {
+    let existing = output.ancestors().find(|dir| dir.is_dir());
+    temporary_dir_on_disk(existing.unwrap_or_else(|| ".".as_ref()))
+}
+
 /// Rejects an output directory that is not empty or is inside an input directory.
-pub(super) fn check(output: &Path, inputs: &[PathBuf]) -> Result<(), RecoverError> {
+pub(in crate::offline) fn check(output: &Path, inputs: &[PathBuf]) -> Result<(), RecoverError> {
     let unusable = |source| RecoverError::OutputUnusable { output: output.into(), source };
     let absolute = std::path::absolute(output).map_err(unusable)?;
     let existing =
@@ -49,17 +55,33 @@ fn files_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Removes what the tool has written into an output that has passed [`check`]. The next run reports a
+/// file that remains.
+pub(in crate::offline) fn clear(output: &Path) {
+    // A node that was started there meanwhile owns the files.
+    let Some(_lock) = output.to_str().and_then(|name| FileDisk::existing(name).ok()) else {
+        return;
+    };
+    for path in files_in(output).unwrap_or_default() {
+        let _ = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    }
+}
+
+/// Creates and locks an output directory.
+pub(in crate::offline) fn open(dir: &Path) -> Result<FileDisk, RecoverError> {
+    Ok(FileDisk::open(dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?)?)
+}
+
 /// Writes the state as the data directory of a new node. No node starts on an unfinished one.
-pub(super) fn write(
+pub(in crate::offline) fn write(
     dir: &Path,
     storage_id: u128,
     machine: &mut StateMachine,
     signals: &StopSignals,
 ) -> Result<(), RecoverError> {
-    let name = dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = runtime.map_err(RecoverError::Runtime)?;
-    let disk = Arc::new(FileDisk::open(name)?);
+    let disk = Arc::new(open(dir)?);
     check(dir, &[])?; // check again, in case a node used the directory during the replay
     let end = (machine.begin_snapshot(), machine.last_stamp().wall_ms());
     // The size in memory is an estimate of the snapshot's size.
@@ -75,5 +97,5 @@ pub(super) fn write(
         Ok(chunk)
     });
     let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, end, &mut state));
-    created.map_err(|source| RecoverError::Write { output: name.to_owned(), source })
+    created.map_err(|source| RecoverError::Write { output: dir.display().to_string(), source })
 }

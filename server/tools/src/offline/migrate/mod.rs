@@ -1,0 +1,144 @@
+//! `steadfast migrate`: converts the directories or the archive of a version before 0.2.0. Only the
+//! old program can replay its log, so it does that on a copy (`old_program.rs`). This tool converts
+//! the snapshot that results, writes it as a new data directory, and reads that back.
+//!
+//! The snapshots of development builds differ from one to the next. Their data takes the way through
+//! an RDB file, which the new node imports. See docs/upgrades.md.
+#![allow(clippy::print_stdout)] // command-line tool
+
+mod error;
+mod old_files;
+mod old_program;
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+use steadfast_core::machine::StateMachine;
+
+use error::MigrateError;
+use old_files::Writer;
+use old_program::OldProgram;
+
+use crate::offline::check::rdb::verify_rdb;
+use crate::offline::recover::{RecoverError, how_to_start, output, random_id};
+use crate::offline::{exit_code, past, replay};
+use crate::paths::PathKind;
+use crate::progress::print_notice;
+use crate::signals::{StopSignals, on_stop_signal};
+
+const OUTCOME: &str = "Nothing was migrated, and the input was not changed.";
+
+/// Flags of `steadfast migrate`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MigrateArgs {
+    /// The data directory of a stopped node. For a cluster, repeat this option for at least a majority
+    /// of the members, and with shards, do so for each shard. It may also be an archive, such as
+    /// `s3://BUCKET/PATH`.
+    #[arg(long = "dir", value_name = "DIR", required = true, value_parser = PathKind::LocalOrBucket)]
+    dirs: Vec<PathBuf>,
+    /// The `steadfast` program that has written the data.
+    #[arg(long, value_name = "FILE", value_parser = PathKind::Local)]
+    old_binary: PathBuf,
+    /// The new data directory. It must be empty or not exist. With several shards, it gets one
+    /// subdirectory for each.
+    #[arg(long, value_name = "NEW_DIR", value_parser = PathKind::Local)]
+    pub(crate) output: PathBuf,
+    /// Write the new directory even if it may lack acknowledged writes.
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+/// Runs the tool. The report goes to standard output, and errors go to standard error.
+pub(crate) fn run(args: &MigrateArgs) -> ExitCode {
+    let prepared = output::check(&args.output, &args.dirs).map_err(MigrateError::from);
+    let result = prepared.and_then(|()| {
+        let parent = output::temporary_dir(&args.output);
+        let work = tempfile::Builder::new().prefix("steadfast-migrate-").tempdir_in(&parent);
+        let work = work.map_err(MigrateError::io("create a directory in", &parent))?;
+        let (work_path, output) = (work.path().to_owned(), args.output.clone());
+        let _handler = on_stop_signal(move |signal| {
+            let _ = fs::remove_dir_all(&work_path); // it holds a copy of the data
+            output::clear(&output);
+            print_notice(format!("steadfast: interrupted. {OUTCOME}"));
+            signal.exit()
+        });
+        migrate(args, work.path()).inspect_err(|_| output::clear(&args.output))
+    });
+    exit_code(result.map_err(|error| format!("{error}\n{OUTCOME}")))
+}
+
+fn migrate(args: &MigrateArgs, work: &Path) -> Result<(), MigrateError> {
+    let writer = old_files::writer_of(&args.dirs)?;
+    let copies = old_files::copy_all(&args.dirs, work)?;
+    let old = OldProgram::new(&args.old_binary, &copies, &args.dirs)?;
+    let recovered = work.join("recovered");
+    if writer == Writer::Version0_1 {
+        old.recover(&recovered, args.accept_loss)?;
+        let snapshots = old_files::open_snapshots(&recovered)?;
+        // The open files stay readable, and the work directory may be inside the output.
+        fs::remove_dir_all(work).map_err(MigrateError::io("remove", work))?;
+        convert(snapshots, &args.output)?;
+    } else {
+        let is_archive = args.dirs.iter().any(|dir| past::is_archive(dir));
+        let source = match &copies[..] {
+            _ if !is_archive && old.can_recover() => {
+                old.recover(&recovered, args.accept_loss).map(|()| &recovered)?
+            }
+            [only] if args.accept_loss => only,
+            _ => return Err(MigrateError::CannotCompareLogs),
+        };
+        export(&old, source, is_archive, &args.output)?;
+    }
+    println!("Keep the old directories and the old program for as long as you need their history.");
+    Ok(())
+}
+
+/// Writes a directory for each snapshot, and verifies it. A snapshot has a name if it is one of several
+/// shards.
+fn convert(snapshots: Vec<(Option<PathBuf>, File)>, output: &Path) -> Result<(), MigrateError> {
+    let mut instructions = Vec::new();
+    for (name, file) in snapshots {
+        let dir = name.map_or_else(|| output.to_owned(), |name| output.join(name));
+        let mut machine = StateMachine::from(old_files::read_state(file)?);
+        let signals = StopSignals::listen().map_err(RecoverError::Runtime)?;
+        output::write(&dir, random_id()?, &mut machine, &signals)?;
+        let (index, digest, keys) =
+            (machine.applied_index(), machine.digest(), machine.memory_stats().keys);
+        instructions.push(how_to_start(&dir, &machine));
+        drop((machine, signals)); // two states may not fit into memory
+
+        let written = replay::replay(&replay::open(&dir)?, index, &BTreeSet::new())?;
+        if written.machine.digest() != digest {
+            return Err(MigrateError::Differs(dir));
+        }
+        println!("Converted {keys} keys. They match the digests of both versions.");
+    }
+    instructions.iter().for_each(|text| println!("{text}"));
+    Ok(())
+}
+
+/// Writes the data of a development build as the RDB file of a new directory, and verifies it.
+fn export(
+    old: &OldProgram<'_>,
+    source: &Path,
+    is_archive: bool,
+    output: &Path,
+) -> Result<(), MigrateError> {
+    let (_lock, path) = (output::open(output)?, output.join("dump.rdb"));
+    old.export(source, is_archive, &path)?;
+    let file = File::open(&path).and_then(|file| file.sync_all().map(|()| file));
+    let file = file.map_err(MigrateError::io("read", &path))?;
+    let keys = verify_rdb(file, &|_, _| ()).map_err(MigrateError::Export)?.keys;
+    let dir = output.display();
+    println!(
+        "Wrote {keys} keys to {}. A development build exports neither ONCE sessions nor cached \
+         scripts, and no password of `default` unless there are other users.\n\
+         Keep all old nodes stopped, and start one node with its password and `steadfast server \
+         --dir {dir}`. It imports the file.",
+        path.display()
+    );
+    Ok(())
+}
