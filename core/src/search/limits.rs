@@ -20,9 +20,9 @@ pub(crate) struct UpdateLimits<'a> {
 /// Why a document is updated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum UpdateCause {
-    /// A command has changed the key, and can be rolled back.
+    /// A command has written fields, and its client can be told that the index does not take them.
     Write,
-    /// The key exists, and a backfill or a snapshot adds it to the index.
+    /// The value exists, and must not be lost. It comes from a backfill, a snapshot, a load or another key.
     Build,
     /// Work between requests, for which no budget pays.
     Upkeep,

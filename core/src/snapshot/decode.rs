@@ -13,7 +13,7 @@ use super::sections::{
     WaiterRecord,
 };
 use super::value::{INVALID_VALUE, ValueDecoder};
-use super::version_0_1::OldParts;
+use super::version_0_1::{OldParts, protect_collections};
 use super::{MAGIC, SnapshotError, VERSION};
 use crate::acl::Users;
 use crate::base::budget::Budget;
@@ -211,7 +211,11 @@ impl SnapshotDecoder {
     /// The snapshot is truncated.
     pub fn finish(self) -> Result<State, SnapshotError> {
         if self.is_complete() {
-            Ok(State::from(self.items.state))
+            let mut state = State::from(self.items.state);
+            if self.items.old.is_some() {
+                protect_collections(&mut state);
+            }
+            Ok(state)
         } else {
             Err(self.refine_error(SnapshotError::Truncated))
         }

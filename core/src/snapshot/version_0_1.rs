@@ -7,11 +7,14 @@
 use core::mem::{replace, swap};
 
 use super::SnapshotError;
+use crate::base::stamp::NEVER;
 use crate::base::xxh3::xxh3_128;
 use crate::entry::{FIRST_LEVEL, SEMANTICS_LEVEL};
-use crate::state::Replicated;
+use crate::state::databases::visit_keys;
 use crate::state::tables::version_0_1::convert_row;
 use crate::state::tables::{Row, SystemTables, TableId};
+use crate::state::{Replicated, State};
+use crate::types::value::KeyRole;
 
 const TERM_BYTES: usize = size_of::<u128>();
 /// The positions of two terms of the digest.
@@ -67,4 +70,16 @@ impl OldParts {
         terms.splice(at..at, u128::from(exhausted_at).to_le_bytes());
         xxh3_128(&terms)
     }
+}
+
+/// Marks each list, sorted set and stream without a TTL as a queue. Version 0.1.0 never evicted them,
+/// and has not recorded which of them have workers.
+pub(super) fn protect_collections(state: &mut State) {
+    visit_keys(state, |state, location| {
+        let record = state.keyspace.item(location).record;
+        if record.expires_at == NEVER && record.value.type_name().is_queue() {
+            state.add_role(location, KeyRole::QUEUE);
+            state.commit();
+        }
+    });
 }

@@ -9,6 +9,8 @@ use super::tables::feeds::{feed_marker, holds_data};
 use super::tables::indexes::{drop_indexes, restart_indexes};
 use super::tables::jobs::{drop_jobs, pending_jobs};
 use super::tables::shards::raise_version;
+use crate::base::key_hash::SLOTS;
+use crate::keyspace::Location;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::shard::{CONFIGURATION_SHARD, Layout};
 
@@ -58,5 +60,17 @@ pub(crate) fn swap_databases(state: &mut State, one: usize, other: usize) {
         let awaited: Vec<_> = state.waiters.keys_in(db).cloned().collect();
         signal_all(state, db, &awaited);
         feed_marker(state, Some(db), "swapdb");
+    }
+}
+
+/// Calls `visit` for each key of all databases, between two requests. It must not add or remove keys.
+pub(crate) fn visit_keys(state: &mut State, mut visit: impl FnMut(&mut State, Location)) {
+    let databases = state.keyspace.databases().replicated().filter(|(_, it)| it.key_count() > 0);
+    for db in databases.map(|(db, _)| db).collect::<Vec<_>>() {
+        for slot in 0..SLOTS as u16 {
+            for position in 0..state.keyspace.db(db).slots().at(slot).len() {
+                visit(state, Location { db, slot, position });
+            }
+        }
     }
 }

@@ -1,11 +1,9 @@
 //! `RAFT PURGE`: erases the deleted data that the state itself still holds. A node then replaces its
 //! files with a new snapshot.
 
-use alloc::vec::Vec;
-
 use super::State;
+use super::databases::visit_keys;
 use super::tables::sessions::purge_replies;
-use crate::base::key_hash::SLOTS;
 use crate::keyspace::Location;
 use crate::level_1;
 use crate::types::Stream;
@@ -14,16 +12,8 @@ use crate::types::value::CollectionVariant;
 /// Purges the state between two requests.
 pub(crate) fn purge(state: &mut State) {
     purge_replies(state);
-    if level_1::keeps_stream_names(state.level) {
-        return;
-    }
-    let databases = state.keyspace.databases().replicated().filter(|(_, it)| it.key_count() > 0);
-    for db in databases.map(|(db, _)| db).collect::<Vec<_>>() {
-        for slot in 0..SLOTS as u16 {
-            for position in 0..state.keyspace.db(db).slots().at(slot).len() {
-                purge_field_names(state, Location { db, slot, position });
-            }
-        }
+    if !level_1::keeps_stream_names(state.level) {
+        visit_keys(state, purge_field_names);
     }
 }
 

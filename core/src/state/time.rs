@@ -70,9 +70,6 @@ impl TimeShare {
 impl Replicated {
     /// Returns the value for the next request in the log.
     pub(in crate::state) fn next_time_us(&self) -> u64 {
-        if level_1::shares_time(self.level) {
-            return self.stamp.time.0.saturating_mul(1000);
-        }
         self.stamp.time_us().max(self.last_time_us.saturating_add(2)) & !1
     }
 }
@@ -80,10 +77,14 @@ impl Replicated {
 impl State {
     /// Returns the log time of the running request or read, in microseconds. It is not before `clock`.
     pub(crate) fn read_time_us(&self, clock: UnixMillis) -> u64 {
+        let clock_us = clock.0.saturating_mul(1000);
+        if level_1::shares_time(self.level) {
+            return clock_us; // with finer values for reads, the next write would go back in time
+        }
         let TimeUse { is_read, offered_us, last_read_us } = &self.request.time;
         is_read.set(true);
         last_read_us.set(last_read_us.get().max(offered_us.get()));
-        self.next_time_us().max(offered_us.get()).max(clock.0.saturating_mul(1000))
+        self.next_time_us().max(offered_us.get()).max(clock_us)
     }
 
     /// Chooses the time for the next read outside the log. `clock_us` is the node's estimate of log

@@ -103,6 +103,12 @@ fn write_fails_if_a_filter_cannot_decide_on_its_key() {
     let reply = run_with(&mut world, "HSET large a", &"word ".repeat(10_000));
     assert!(reply.starts_with("-ERR the FILTER of a search index needs too much"), "{reply}");
     assert_eq!(world.query("EXISTS large"), ":0");
+
+    // A value that exists already is not held up, because it could then not be restored or moved.
+    world.run(1, &[[split_args("HSET large b 1 a"), vec!["word ".repeat(10_000).into()]].concat()]);
+    assert_eq!(world.run(1, &[split_args("MOVE large 0")]).replies(), [":1"]);
+    assert_eq!(world.query("HDEL large b"), ":1");
+    assert_eq!(world.read("FT.SEARCH i word NOCONTENT"), "[:1 small]");
 }
 
 #[test]

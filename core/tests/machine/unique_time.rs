@@ -32,6 +32,8 @@ fn upgraded() -> World {
 #[test]
 fn requests_in_the_log_get_rising_values() {
     let mut world = before_upgrade();
+    world.machine.offer_read_time(START * 1000 + 500, TimeShare { rank: 0, members: 1 });
+    assert_eq!(micros(&world.read("TIME")), START * 1000);
     assert_eq!(times(&mut world), [START * 1000; 4]);
     finalize(&mut world);
     let mut all = [times(&mut world), times(&mut world)].concat();
@@ -75,7 +77,7 @@ fn time_follows_a_step_of_the_clocks() {
     let mut world = upgraded();
     let before = times(&mut world)[3];
     world.wall_offset = -3_600_000;
-    assert_eq!(times(&mut world)[0], before + 2 - 3_600_000_000);
+    assert_eq!(times(&mut world)[0] / 1000, before / 1000 - 3_600_000);
 }
 
 #[test]

@@ -77,10 +77,11 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
 }
 
 /// Returns a path for use in a message. Hides a key or a secret that was given in place of its path.
-pub(crate) fn redact_path(path: &str) -> &str {
+pub fn redact_path(path: &str) -> &str {
     const ENCODED_SECRET_BYTES_MIN: usize = 32;
     let is_encoded = path.len() >= ENCODED_SECRET_BYTES_MIN
-        && !path.starts_with('/')
+        && (!path.starts_with('/')
+            || Path::new(path).ancestors().all(|it| it == "/" || !it.exists()))
         && path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
     let is_contents = is_encoded || ["-----BEGIN", "\n", " >"].iter().any(|it| path.contains(it));
     if is_contents && !Path::new(path).exists() {

@@ -64,6 +64,7 @@ pub(crate) use directive::is_secret;
 pub use directive::{Directive, Effect, SECTIONS, Section, all as directives};
 pub use environment::{environment_password, setting_variables};
 pub use error::{ConfigError, TlsError, ValidationError, ValueError};
+pub use input_files::redact_path;
 pub use listeners::{AuthClients, TlsSettings};
 pub(crate) use memory_plan::MemoryPlan;
 pub use persistence::{ImportMode, Persistence, SaveRule};

@@ -69,7 +69,8 @@ impl Update<'_> {
         fields.resize(schema.fields.len(), Cow::default());
         limits.work.visit(fields.len());
         let path_work_max = self.path_work_max()?;
-        let (mut status, score) = catch_panic(AssertUnwindSafe(|| self.apply_rules()))
+        let was_invalid = old.as_ref().is_some_and(|old| old.status() == Status::Invalid);
+        let (mut status, score) = catch_panic(AssertUnwindSafe(|| self.apply_rules(was_invalid)))
             .unwrap_or(Ok((Status::Invalid, 0.0)))?;
         // A key with expiring fields may come to pass the filter when it cannot be indexed.
         let needs_fields = status != Status::Excluded || record.value.as_ttl_hash().is_some();
@@ -120,7 +121,7 @@ impl Update<'_> {
     ///
     /// # Errors
     /// The memory budget is exceeded, or a write would leave its key out of the index.
-    fn apply_rules(&self) -> Result<(Status, f32)> {
+    fn apply_rules(&self, was_invalid: bool) -> Result<(Status, f32)> {
         let &UpdateLimits { budget, level, cause, .. } = self.limits;
         let mut bytes = RULE_BYTES;
         loop {
@@ -129,7 +130,7 @@ impl Update<'_> {
                 return Ok((status, score));
             }
             if bytes >= RULE_BYTES_PER_KEY_BYTE * self.item.record.value.used_bytes() as u64 {
-                if cause != UpdateCause::Write {
+                if cause != UpdateCause::Write || was_invalid {
                     return Ok((status, score));
                 }
                 budget.fail_with(FILTER_TOO_EXPENSIVE);

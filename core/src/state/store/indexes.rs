@@ -24,17 +24,20 @@ impl State {
     pub(crate) fn update_indexes_for_command(&mut self, categories: Categories, argv: &[&[u8]]) {
         if self.keyspace.has_changed_keys() {
             // A hash command sets only the fields that it names after its key.
-            self.update_indexes(argv.get(2..).filter(|_| categories.contains(Categories::HASH)));
+            let written = argv.get(2..).filter(|_| categories.contains(Categories::HASH));
+            let writes_fields = categories.intersects(Categories::HASH | Categories::JSON);
+            let cause = if writes_fields { UpdateCause::Write } else { UpdateCause::Build };
+            self.update_indexes(written, cause);
         }
     }
 
     #[inline(never)]
-    fn update_indexes(&mut self, written: Option<&[&[u8]]>) {
+    fn update_indexes(&mut self, written: Option<&[&[u8]]>, cause: UpdateCause) {
         self.mutate(
             |Self { replicated: Replicated { keyspace, indexes, level, .. }, pending, .. }| {
                 let (budget, undo, first) =
                     (&pending.budget, &mut pending.undo, pending.first_revision);
-                let limits = UpdateLimits::new(budget, &pending.work, *level, UpdateCause::Write);
+                let limits = UpdateLimits::new(budget, &pending.work, *level, cause);
                 for (location, change) in keyspace.take_changed_keys() {
                     let (item, before) =
                         (keyspace.item(location), indexes.used_bytes() + undo.bytes());

@@ -56,6 +56,12 @@ impl Format {
     /// Returns the body of the envelope at the start of `bytes`. The checksum is verified first, so
     /// a corrupted format number is not mistaken for that of another release.
     pub(crate) fn body(self, bytes: &[u8]) -> Result<&[u8], FormatError> {
+        // Development builds of 0.1.0 had no envelope. Their `meta` continues with a node id.
+        if let Some([format @ 5, _, _, _, _, 0, 0, 0, 0, ..]) = bytes.strip_prefix(self.magic)
+            && self.magic == Self::META.magic
+        {
+            return Err(FormatError::OtherFormat(*format));
+        }
         let envelope = self.claimed_len(bytes).and_then(|length| bytes.get(..length));
         let (covered, _) = envelope
             .and_then(<[u8]>::split_last_chunk)
@@ -76,6 +82,12 @@ pub(crate) const fn envelope_len(body_len: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn meta_without_an_envelope_has_another_format() {
+        let bytes = b"SFMETA\0\x05\x01\0\0\0\0\0\0\0 and the rest";
+        assert_eq!(Format::META.body(bytes), Err(FormatError::OtherFormat(5)));
+    }
 
     #[test]
     fn any_change_is_damage() {

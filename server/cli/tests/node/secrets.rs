@@ -77,7 +77,8 @@ fn startup_errors_contain_no_password() {
 fn assert_hides_key(pem: &str, output: &str, expected: &str) {
     assert!(output.contains(expected), "no `{expected}` in: {output}");
     let output = output.replace(' ', "");
-    for part in pem.lines().nth(2).expect("the key has several lines").as_bytes().chunks_exact(8) {
+    let line = pem.lines().nth(2).expect("the key has several lines");
+    for part in line.as_bytes().as_chunks::<8>().0 {
         let numbers = format!("{part:?}").replace([' ', '[', ']'], "");
         let letters = String::from_utf8_lossy(part);
         assert!(!output.contains(&numbers) && !output.contains(&*letters), "{output}");
@@ -276,4 +277,20 @@ fn passwords_in_rejected_and_wrapped_commands_are_not_recorded() {
         assert!(!shown.contains("hunter2"), "{shown}");
     }
     assert_eq!(files_with(dir.path(), "hunter2"), [""; 0]);
+}
+
+#[test]
+fn secret_in_place_of_a_path_is_hidden() {
+    let (dir, secret) = (TempDir::new(), "/x9SEKRETq0vB7mC3dL8wH2tY5nK1rF6jP4aZ0uE9iQ=");
+    let (dir, key) =
+        (dir.path().display().to_string(), "--cacert=-----BEGIN PRIVATE KEY----- SEKRET");
+    let member = ["--node-id", "1", "--cluster", "1=127.0.0.1:1", "--cluster-secret-file", secret];
+    let server = [&["server", "--dir", &dir][..], &member].concat();
+    let backup = ["backup", &format!("{dir}/backup.rdb"), "--tls", key, "--port"];
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind");
+    let port = listener.local_addr().expect("it is bound").port().to_string();
+    for arguments in [server, [&backup[..], &[&port]].concat()] {
+        let error = startup_error(&arguments);
+        assert!(error.contains("hidden") && !error.contains("SEKRET"), "{error}");
+    }
 }

@@ -8,6 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
+use steadfast_core::machine::StateMachine;
+use steadfast_core::snapshot::SnapshotDecoder;
+
 use crate::golden::{check_rdb_backup, check_replies, copy, golden_dir};
 use crate::harness::{Node, TempDir, free_port, query, startup_error, steadfast};
 
@@ -129,4 +132,26 @@ fn files_are_refused_unchanged_and_the_error_has_the_command_to_migrate() {
         );
         assert!(contents(dir.path()) == before, "{command:?} has changed the directory");
     }
+}
+
+#[test]
+fn files_that_appear_in_the_output_meanwhile_are_kept() {
+    let (input, work) = (copy_of("node"), TempDir::new());
+    let output =
+        migrate(input.path(), &work, r#"mkdir new; : >new/users.acl; cp -R "$RECOVERED" "$5""#);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is not empty"), "{output:?}");
+    assert!(work.path().join("new/users.acl").exists());
+}
+
+#[test]
+fn migrated_lists_are_protected_like_queues() {
+    let file = fs::read(release_dir().join("recovered").join(SNAPSHOT)).expect("read file");
+    let start = file.windows(7).position(|it| it == b"SFSTATE").expect("the file has a state");
+    let (mut decoder, mut dump) = (SnapshotDecoder::for_version_0_1(), SnapshotDecoder::for_dump());
+    decoder.feed(&file[start..]).expect("the snapshot is valid");
+    let machine = StateMachine::from(decoder.finish().expect("the snapshot is complete"));
+    machine.snapshot(&mut |chunk| dump.feed(&chunk).expect("the snapshot is valid"));
+    let keys = dump.dumped();
+    let has_role = |name: &str| keys.iter().any(|it| it.key == name.as_bytes() && it.role != 0);
+    assert_eq!(["list", "zset", "zset:large", "set"].map(has_role), [true, true, false, false]);
 }

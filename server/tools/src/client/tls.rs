@@ -12,6 +12,7 @@ use std::sync::Arc;
 use clap::Args;
 use socket2::Socket;
 use steadfast_server::config::TlsError;
+use steadfast_server::config::redact_path;
 use steadfast_server::os::{
     SUPPORTED_KEY_TYPES, ServerVerifier, crypto_provider, load_identity, read_certificates,
 };
@@ -102,7 +103,7 @@ pub(crate) fn config_builder(
 }
 
 fn file_error(path: &std::path::Path, error: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("cannot use {}: {error}", path.display()))
+    io::Error::other(format!("cannot use {}: {error}", redact_path(&path.to_string_lossy())))
 }
 
 impl TlsArgs {

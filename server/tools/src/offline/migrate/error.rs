@@ -44,7 +44,7 @@ pub(super) enum MigrateError {
     Snapshot(#[from] SnapshotError),
     #[error("cannot read the RDB file of the old program: {0}.")]
     Export(#[source] ReadError),
-    #[error("{} does not hold what was written to it. Check the disk.", .0.display())]
+    #[error("{} does not hold what was written to it. Delete it, and check the disk.", .0.display())]
     Differs(PathBuf),
     #[error("cannot {action} {}: {source}.", .path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },

@@ -12,23 +12,27 @@ mod old_program;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use steadfast_core::machine::StateMachine;
+use steadfast_server::private_files::{create_private_file, rename_durably, with_suffix};
 
 use error::MigrateError;
 use old_files::Writer;
 use old_program::OldProgram;
 
 use crate::offline::check::rdb::verify_rdb;
-use crate::offline::recover::{RecoverError, how_to_start, output, random_id};
+use crate::offline::recover::{RecoverError, ShardOutputs, how_to_start, output, random_id};
 use crate::offline::{exit_code, past, replay};
 use crate::paths::PathKind;
 use crate::progress::print_notice;
 use crate::signals::{StopSignals, on_stop_signal};
 
+/// The file that a node imports at its first start.
+const RDB_FILE: &str = "dump.rdb";
 const OUTCOME: &str = "Nothing was migrated, and the input was not changed.";
 
 /// Flags of `steadfast migrate`.
@@ -58,19 +62,20 @@ pub(crate) fn run(args: &MigrateArgs) -> ExitCode {
         let parent = output::temporary_dir(&args.output);
         let work = tempfile::Builder::new().prefix("steadfast-migrate-").tempdir_in(&parent);
         let work = work.map_err(MigrateError::io("create a directory in", &parent))?;
-        let (work_path, output) = (work.path().to_owned(), args.output.clone());
+        let (work_path, shards) = (work.path().to_owned(), ShardOutputs::default());
+        let interrupted_shards = shards.clone();
         let _handler = on_stop_signal(move |signal| {
             let _ = fs::remove_dir_all(&work_path); // it holds a copy of the data
-            output::clear(&output);
+            interrupted_shards.remove_all();
             print_notice(format!("steadfast: interrupted. {OUTCOME}"));
             signal.exit()
         });
-        migrate(args, work.path()).inspect_err(|_| output::clear(&args.output))
+        migrate(args, work.path(), &shards).inspect_err(|_| shards.remove_all())
     });
     exit_code(result.map_err(|error| format!("{error}\n{OUTCOME}")))
 }
 
-fn migrate(args: &MigrateArgs, work: &Path) -> Result<(), MigrateError> {
+fn migrate(args: &MigrateArgs, work: &Path, shards: &ShardOutputs) -> Result<(), MigrateError> {
     let writer = old_files::writer_of(&args.dirs)?;
     let copies = old_files::copy_all(&args.dirs, work)?;
     let old = OldProgram::new(&args.old_binary, &copies, &args.dirs)?;
@@ -80,7 +85,7 @@ fn migrate(args: &MigrateArgs, work: &Path) -> Result<(), MigrateError> {
         let snapshots = old_files::open_snapshots(&recovered)?;
         // The open files stay readable, and the work directory may be inside the output.
         fs::remove_dir_all(work).map_err(MigrateError::io("remove", work))?;
-        convert(snapshots, &args.output)?;
+        convert(snapshots, &args.output, shards)?;
     } else {
         let is_archive = args.dirs.iter().any(|dir| past::is_archive(dir));
         let source = match &copies[..] {
@@ -90,7 +95,11 @@ fn migrate(args: &MigrateArgs, work: &Path) -> Result<(), MigrateError> {
             [only] if args.accept_loss => only,
             _ => return Err(MigrateError::CannotCompareLogs),
         };
-        export(&old, source, is_archive, &args.output)?;
+        let file = work.join(RDB_FILE);
+        old.export(source, is_archive, &file)?;
+        let exported = File::open(&file).map_err(MigrateError::io("read", &file))?;
+        fs::remove_dir_all(work).map_err(MigrateError::io("remove", work))?;
+        store_export(exported, &args.output)?;
     }
     println!("Keep the old directories and the old program for as long as you need their history.");
     Ok(())
@@ -98,13 +107,18 @@ fn migrate(args: &MigrateArgs, work: &Path) -> Result<(), MigrateError> {
 
 /// Writes a directory for each snapshot, and verifies it. A snapshot has a name if it is one of several
 /// shards.
-fn convert(snapshots: Vec<(Option<PathBuf>, File)>, output: &Path) -> Result<(), MigrateError> {
+fn convert(
+    snapshots: Vec<(Option<PathBuf>, File)>,
+    output: &Path,
+    shards: &ShardOutputs,
+) -> Result<(), MigrateError> {
     let mut instructions = Vec::new();
     for (name, file) in snapshots {
-        let dir = name.map_or_else(|| output.to_owned(), |name| output.join(name));
+        let dir = name.as_ref().map_or_else(|| output.to_owned(), |name| output.join(name));
         let mut machine = StateMachine::from(old_files::read_state(file)?);
         let signals = StopSignals::listen().map_err(RecoverError::Runtime)?;
         output::write(&dir, random_id()?, &mut machine, &signals)?;
+        name.inspect(|_| shards.add(dir.clone()));
         let (index, digest, keys) =
             (machine.applied_index(), machine.digest(), machine.memory_stats().keys);
         instructions.push(how_to_start(&dir, &machine));
@@ -120,24 +134,23 @@ fn convert(snapshots: Vec<(Option<PathBuf>, File)>, output: &Path) -> Result<(),
     Ok(())
 }
 
-/// Writes the data of a development build as the RDB file of a new directory, and verifies it.
-fn export(
-    old: &OldProgram<'_>,
-    source: &Path,
-    is_archive: bool,
-    output: &Path,
-) -> Result<(), MigrateError> {
-    let (_lock, path) = (output::open(output)?, output.join("dump.rdb"));
-    old.export(source, is_archive, &path)?;
-    let file = File::open(&path).and_then(|file| file.sync_all().map(|()| file));
-    let file = file.map_err(MigrateError::io("read", &path))?;
-    let keys = verify_rdb(file, &|_, _| ()).map_err(MigrateError::Export)?.keys;
+/// Makes the export of a development build the RDB file of a new directory. The file gets its name only
+/// once it has been verified.
+fn store_export(mut exported: File, output: &Path) -> Result<(), MigrateError> {
+    let (_lock, path) = (output::open(output)?, output.join(RDB_FILE));
+    let (part, to_error) = (with_suffix(&path, ".part"), MigrateError::io("write", &path));
+    let mut file = create_private_file(&part).map_err(&to_error)?;
+    io::copy(&mut exported, &mut file).and_then(|_| file.sync_all()).map_err(&to_error)?;
+    let written = File::open(&part).map_err(&to_error)?;
+    let keys = verify_rdb(written, &|_, _| ()).map_err(MigrateError::Export)?.keys;
+    rename_durably(&part, &path).map_err(&to_error)?;
     let dir = output.display();
     println!(
-        "Wrote {keys} keys to {}. A development build exports neither ONCE sessions nor cached \
-         scripts, and no password of `default` unless there are other users.\n\
-         Keep all old nodes stopped, and start one node with its password and `steadfast server \
-         --dir {dir}`. It imports the file.",
+        "Wrote {keys} keys to {}. From a development build, only the keys and the functions are sure \
+         to arrive. The password and the users may not, and the settings, ONCE sessions and cached \
+         scripts do not.\n\
+         Keep all old nodes stopped, and start one node with `steadfast server --dir {dir}`. Give \
+         it your password, users and settings. It imports the file.",
         path.display()
     );
     Ok(())

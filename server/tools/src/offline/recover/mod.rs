@@ -25,7 +25,8 @@ use steadfast_server::os::logging::format_date;
 pub(super) use error::RecoverError;
 use inputs::InputDirs;
 pub(crate) use output::temporary_dir;
-use shard::{SeenShards, ShardOutputs};
+use shard::SeenShards;
+pub(super) use shard::ShardOutputs;
 
 use crate::offline::exit_code;
 use crate::offline::past::{self, DirArgs};

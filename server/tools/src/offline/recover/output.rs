@@ -55,21 +55,11 @@ fn files_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Removes what the tool has written into an output that has passed [`check`]. The next run reports a
-/// file that remains.
-pub(in crate::offline) fn clear(output: &Path) {
-    // A node that was started there meanwhile owns the files.
-    let Some(_lock) = output.to_str().and_then(|name| FileDisk::existing(name).ok()) else {
-        return;
-    };
-    for path in files_in(output).unwrap_or_default() {
-        let _ = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    }
-}
-
-/// Creates and locks an output directory.
+/// Creates and locks an output directory, which must still be empty. A node or another run may have
+/// used it during the replay.
 pub(in crate::offline) fn open(dir: &Path) -> Result<FileDisk, RecoverError> {
-    Ok(FileDisk::open(dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?)?)
+    let disk = FileDisk::open(dir.to_str().ok_or_else(|| ReplayError::NotUtf8(dir.into()))?)?;
+    check(dir, &[]).map(|()| disk)
 }
 
 /// Writes the state as the data directory of a new node. No node starts on an unfinished one.
@@ -82,7 +72,6 @@ pub(in crate::offline) fn write(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = runtime.map_err(RecoverError::Runtime)?;
     let disk = Arc::new(open(dir)?);
-    check(dir, &[])?; // check again, in case a node used the directory during the replay
     let end = (machine.begin_snapshot(), machine.last_stamp().wall_ms());
     // The size in memory is an estimate of the snapshot's size.
     let progress = Progress::start("writing the snapshot", Unit::Bytes, Some(machine.used_bytes()));

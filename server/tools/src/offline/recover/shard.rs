@@ -65,15 +65,15 @@ impl SeenShards {
 /// The directories that the tool has created for shards. A failed run removes them, so that it can be
 /// repeated.
 #[derive(Clone, Default)]
-pub(super) struct ShardOutputs(Arc<Mutex<Vec<PathBuf>>>);
+pub(in crate::offline) struct ShardOutputs(Arc<Mutex<Vec<PathBuf>>>);
 
 impl ShardOutputs {
-    pub(super) fn add(&self, dir: PathBuf) {
+    pub(in crate::offline) fn add(&self, dir: PathBuf) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(dir);
     }
 
     /// Removes all directories. The next run reports one that remains.
-    pub(super) fn remove_all(&self) {
+    pub(in crate::offline) fn remove_all(&self) {
         for dir in self.0.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
             let _ = fs::remove_dir_all(dir);
         }
