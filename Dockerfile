@@ -13,8 +13,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends busybox-stat
       && apt-get install --yes --no-install-recommends gcc-$(tr _ - < /cpu)-linux-gnu busybox-static:$TARGETARCH libc6-dev:$TARGETARCH \
       && mkdir /.cargo && echo "target.$(cat /cpu)-unknown-linux-gnu.linker = '$(cat /cpu)-linux-gnu-gcc'" > /.cargo/config.toml \
       && rustup target add $(cat /cpu)-unknown-linux-gnu; fi
-# Only tests need the wrapper that .cargo/config.toml names.
-ENV CARGO_TARGET_DIR=/src/target RUSTC_WORKSPACE_WRAPPER=""
+ENV CARGO_TARGET_DIR=/src/target
 
 # Build the dependencies in their own layer, with empty sources for our packages.
 WORKDIR /dependencies

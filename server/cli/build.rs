@@ -1,5 +1,6 @@
-//! Packs the relocations of the static binary, which saves 1.1 MB of the image's 30 MB. The alias
-//! `cargo static` cannot pass the flag, because the binary would crash with a glibc before 2.36.
+//! Packs the relocations of the static binary and merges its identical functions, which saves 1.5 MB
+//! of the image's 30 MB. The alias `cargo static` cannot pass the flags: packing crashes with a glibc
+//! before 2.36, and merging needs LLD, which only this target has by default.
 #![allow(clippy::print_stdout)] // Cargo reads the output
 
 use std::env;
@@ -19,6 +20,6 @@ fn main() {
         && has("CARGO_ENCODED_RUSTFLAGS", "+crt-static")
         && glibc_minor_version() >= Some(36)
     {
-        println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+        println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs,--icf=all");
     }
 }

@@ -17,7 +17,7 @@ use crate::storage::error::{IoContext, StoreError};
 
 /// Zeroes are written and synced in chunks that are small enough not to delay appends on the same
 /// disk.
-static ZEROES: [u8; 256 << 10] = [0; 256 << 10];
+const CHUNK_BYTES: u64 = 256 << 10;
 
 /// The state of the next segment.
 pub(super) enum SpareSegment {
@@ -80,8 +80,8 @@ impl Preallocation {
                 return Err(error).context(operation);
             }
             _ => {
-                let len = (ZEROES.len() as u64).min(self.bytes - self.zeroed);
-                file.write_at(&ZEROES[..len as usize], self.zeroed).context(operation)?;
+                let len = CHUNK_BYTES.min(self.bytes - self.zeroed);
+                file.write_at(&vec![0; len as usize], self.zeroed).context(operation)?;
                 len
             }
         };
