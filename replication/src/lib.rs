@@ -39,6 +39,7 @@ pub mod membership;
 pub mod node;
 pub mod ports;
 pub mod secret;
+pub mod shell;
 pub mod storage;
 pub mod transport;
 pub mod types;

@@ -18,6 +18,7 @@ use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::entry::cancel::RequestPosition;
 use steadfast_core::entry::{Principal, Request, name};
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::shell::shell_word;
 use steadfast_replication::types::{EarlierRuns, LogTimeReading};
 
 use crate::ports::Observer;
@@ -187,7 +188,7 @@ impl ApplyPosition {
              --accept-loss`. That writes a new data directory without {lost}. In a cluster, stop \
              ALL nodes and give a --dir for each, or any writes that this node is missing will be \
              lost (docs/disaster-recovery.md).",
-            dir.display()
+            shell_word(dir)
         )
     }
 }

@@ -34,9 +34,9 @@ impl Node {
     }
 
     /// Returns the semantics level of the committed log, or `None` until the state has been
-    /// restored.
+    /// restored and the cluster has its first entry.
     pub fn level(&self) -> Option<u32> {
-        self.proposals.committed().map(GatewaySessions::level)
+        self.proposals.committed().filter(|log| log.is_bootstrapped()).map(GatewaySessions::level)
     }
 
     /// Returns this node's estimate of log time, in microseconds.

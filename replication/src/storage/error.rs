@@ -6,6 +6,8 @@ use std::{fmt, io};
 use steadfast_base::coverage::{self, Mark};
 use steadfast_base::format::FORMAT;
 
+use crate::shell::shell_word;
+
 /// An error in the data directory or one of its files.
 ///
 /// The messages state what happened, whether data was lost, and what to do. `Damaged` states only
@@ -79,7 +81,7 @@ pub enum StoreError {
 
 /// Returns the command that salvages the readable part of a damaged data directory.
 pub fn salvage_command(directory: &str) -> String {
-    format!("steadfast recover --dir {directory} --output NEW_DIR")
+    format!("steadfast recover --dir {} --output NEW_DIR", shell_word(directory))
 }
 
 impl StoreError {
@@ -130,7 +132,7 @@ fn advice_for_format(file: &str, format: u8) -> String {
                 backup instead, empty the directory first"
             .to_owned();
     }
-    let directory = file.rsplit_once('/').map_or(".", |(directory, _)| directory);
+    let directory = shell_word(file.rsplit_once('/').map_or(".", |(directory, _)| directory));
     format!(
         "It is from before version 0.2.0. Convert it with the program that wrote it: `steadfast \
          migrate --dir {directory} --old-binary OLD_BINARY --output NEW_DIR`. For a cluster, stop \

@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use steadfast_replication::ports::Disk;
+use steadfast_replication::shell::shell_word;
 use steadfast_replication::storage::{HistoryReader, Origin};
 
 use super::error::FirstStartError;
@@ -178,10 +179,10 @@ fn conflict_error(config: &Config, conflict: &str) -> FirstStartError {
 }
 
 fn not_loaded_message(path: &Path) -> String {
-    let path = path.display();
+    let (path, word) = (path.display(), shell_word(path));
     format!(
         "{path} is not loaded, because this node loads its data from its log. To replace the data \
-         with that file, run `steadfast restore {path} --empty-first`"
+         with that file, run `steadfast restore {word} --empty-first`"
     )
 }
 

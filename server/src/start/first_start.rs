@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use steadfast_core::state::load::LoadRoom;
 use steadfast_replication::ports::Disk;
+use steadfast_replication::shell::shell_word;
 use steadfast_replication::storage::{Origin, origin};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::oneshot;
@@ -314,7 +315,7 @@ fn should_import(config: &Config, files: &RedisFiles) -> bool {
              cluster is serving, run this on the machine that has the files: steadfast import {} \
              --host NODE",
             format_paths(files),
-            config.dir
+            shell_word(&config.dir)
         );
     }
     config.import_redis != ImportMode::No && !in_cluster

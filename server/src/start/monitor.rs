@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{Access, access};
 use steadfast_replication::secret::ClusterSecret;
+use steadfast_replication::shell::shell_word;
 use steadfast_replication::storage::read_meta;
 
 use super::{MARKER_FILE, conflict};
@@ -107,7 +108,7 @@ impl Monitor {
                 "a backup in the data directory was not loaded, because the node starts from its log. \
                  To replace all data with it, run `steadfast restore {} --empty-first -p {}`. Then, or to \
                  keep the current data, move or delete that file",
-                path.display(), if self.config.port > 0 { self.config.port } else { self.config.tls.port }
+                shell_word(path), if self.config.port > 0 { self.config.port } else { self.config.tls.port }
             );
             ("backup-not-loaded", message)
         });

@@ -369,8 +369,8 @@ fn notes(nodes: &[AssessedNode]) -> Vec<String> {
     }
     if statuses(nodes).any(|status| (1..status.supported_level).contains(&status.level)) {
         notes.push(
-            "an upgrade is not final, so you can still roll back. Once every node runs the new \
-             release, run `steadfast cluster finalize-upgrade`"
+            "an upgrade is not final, so you can still roll back, and some fixes of the new release \
+             are not in effect. Once every node runs it, run `steadfast cluster finalize-upgrade`"
                 .to_owned(),
         );
     }

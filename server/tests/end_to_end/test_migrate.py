@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import signal
 import struct
 
 import pytest
@@ -10,7 +11,7 @@ import redis
 from harness.datasets import connect, fill, run_tool
 from harness.nodes import Cluster, Node
 from harness.processes import free_port, wait_until
-from harness.shards import Shards, key_slot
+from harness.shards import Shards, create, key_slot
 
 pytestmark = [pytest.mark.full, pytest.mark.upgrade, pytest.mark.timeout(600)]
 
@@ -98,7 +99,7 @@ class Data:
 
 
 def checksums(directories):
-    files = [path for directory in directories for path in sorted(directory.iterdir())]
+    files = [path for directory in directories for path in directory.rglob("*") if path.is_file()]
     return {path: hashlib.sha256(path.read_bytes()).digest() for path in files}
 
 
@@ -165,8 +166,35 @@ def test_archive_is_migrated(processes, binary, old, tmp_path):
     data.check(start_migrated(processes, binary, old, [tmp_path / "archive"], "--accept-loss"))
 
 
+def test_unfinished_index_and_interrupted_restore_are_migrated(processes, binary, old, tmp_path):
+    source, node = (Node(processes, old).start().wait() for _ in range(2))
+    write = """for i = 1, 20000 do
+        redis.call('HSET', ARGV[1] .. i, 'text', ('word '):rep(40) .. i)
+        redis.call('EXPIREAT', ARGV[1] .. i, ARGV[2])
+    end"""
+    connect(source).eval(write, 0, "restored:", 4_102_444_800)
+    assert run_tool(old, "backup", tmp_path / "backup.rdb", "-p", source.port).returncode == 0
+    client = connect(node)
+    tool = processes.start([old, "restore", tmp_path / "backup.rdb", "-p", node.port])
+    wait_until("the restore has begun", lambda: client.dbsize() > 0)
+    tool.send_signal(signal.SIGSTOP)
+    client.eval(write, 0, "doc:", 4_102_444_800)
+    client.execute_command("FT.CREATE", "docs", "PREFIX", 1, "doc:", "SCHEMA", "text", "TEXT")
+    index = client.execute_command("FT.INFO", "docs")
+    node.kill()
+    assert int(index[index.index(b"indexing") + 1]) == 1, "the index must be unfinished"
+
+    node = start_migrated(processes, binary, old, [node.directory])
+    client = connect(node)
+    wait_until("the index is complete", lambda: client.execute_command("FT.SEARCH", "docs", "word", "LIMIT", 0, 0) == [20000])
+    restored = client.keys("restored:*")
+    assert 0 < len(restored) < 20000 and client.expiretime(restored[0]) == 4_102_444_800
+    assert "LOAD ABORT" in run_tool(binary, "status", "-p", node.port).stdout
+
+
 def test_shards_are_migrated_and_attached(processes, binary, old, tmp_path):
-    shards = Shards(processes, old, count=2, size=1)
+    shards = Shards(processes, old, count=2, size=1, create=False)
+    create(old, {shard.name: shard.ports[0] for shard in shards})
     keys = [f"key:{number}" for number in range(200)]
     with redis.RedisCluster("127.0.0.1", shards.ports[0]) as client:
         for key in keys:

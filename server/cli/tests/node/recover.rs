@@ -343,6 +343,23 @@ fn a_signal_ends_a_recovery_without_output() {
         .fails_with("interrupted. Nothing was recovered");
 }
 
+#[test]
+fn a_recovery_whose_output_does_not_fit_can_be_repeated() {
+    let (dir, output) = (TempDir::new(), TempDir::new());
+    let mut node = Node::start(dir.path(), &[]);
+    write(&mut node.client(), &[&format!("SET key {}", "v".repeat(20_000))]);
+    node.kill();
+    let recover = ["recover", "--dir", path_str(dir.path()), "--output", path_str(output.path())];
+    let limited = ["-c", "ulimit -f 8 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_steadfast")];
+    let result = Command::new("sh").args(limited).args(recover).output().expect("the tool runs");
+    assert!(
+        String::from_utf8_lossy(&result.stderr).contains("Nothing was recovered"),
+        "{result:?}"
+    );
+    run(&recover);
+    assert_eq!(query(&mut Node::start(output.path(), &[]).client(), "STRLEN key"), "20000");
+}
+
 /// A skipped write still consumes its revision, so a later write that refers to a fencing token
 /// still applies.
 #[test]

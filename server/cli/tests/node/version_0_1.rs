@@ -38,7 +38,8 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// script gets its input as `$3` and its output as `$5`.
 fn migrate(input: &Path, work: &TempDir, script: &str) -> Output {
     let (program, temporary) = (work.path().join("old"), work.path().join("temporary"));
-    fs::write(&program, format!("#!/bin/sh\nset -e\n{script}\n")).expect("write file");
+    let version = r#"if [ "$1" = --version ]; then echo steadfast 0.1.0; exit; fi"#;
+    fs::write(&program, format!("#!/bin/sh\nset -e\n{version}\n{script}\n")).expect("write file");
     fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).expect("set the mode");
     fs::create_dir_all(&temporary).expect("create directory");
     let before = contents(input);
@@ -95,6 +96,31 @@ fn failed_migration_names_its_cause_and_leaves_no_directory() {
         assert!(output.status.code() == Some(1) && error.contains(cause), "{cause}: {output:?}");
         assert!(!work.path().join("new").exists(), "{cause}");
     }
+}
+
+#[test]
+fn mistaken_flags_are_refused() {
+    let (input, work) = (copy_of("node"), TempDir::new());
+    let (dir, output) = (input.path().display().to_string(), work.path().join("new"));
+    let (same_dir, output_text) = (format!("{dir}/."), output.display().to_string());
+    let new_binary = env!("CARGO_BIN_EXE_steadfast");
+    let command = ["migrate", "--dir", &dir, "--old-binary", new_binary, "--output", &output_text];
+    for (flags, cause) in
+        [(&[][..], "is not a steadfast from before"), (&["--dir", &same_dir], "is given twice")]
+    {
+        let error = startup_error(&[&command, flags].concat());
+        assert!(error.contains(cause) && !output.exists(), "{cause}: {error}");
+    }
+}
+
+#[test]
+fn suggested_command_keeps_the_name_of_the_directory_as_one_word() {
+    let parent = TempDir::new();
+    let dir = parent.path().join("my data; $HOME");
+    fs::create_dir(&dir).expect("create directory");
+    copy(&release_dir().join("node"), &dir);
+    let error = startup_error(&["check", &dir.display().to_string()]);
+    assert!(error.contains(&format!("steadfast migrate --dir '{}' ", dir.display())), "{error}");
 }
 
 #[test]

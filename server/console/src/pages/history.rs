@@ -30,9 +30,10 @@ async fn content(request: &PageRequest) -> Result<Markup> {
     }
     let setting = reader.node.call(&[b"CONFIG", b"GET", b"dir"]).await.unwrap_or(Value::Nil);
     let dir = match setting.field("dir") {
-        Value::Nil => "DIR".to_owned(),
-        dir => shell_quote(&dir.text()),
+        Value::Nil => None,
+        dir => shlex::try_quote(&dir.text()).map(String::from).ok(),
     };
+    let dir = dir.as_deref().unwrap_or("DIR");
     let flags = format!("--dir {dir} --port {}", info.number("tcp_port"));
     let events = reader.node.call(&[b"INSPECT", b"EVENTS"]).await;
     let oldest = match info.number("history_oldest_time") {
@@ -106,9 +107,4 @@ fn flushes(events: &Value, info: &Info, flags: &str) -> Markup {
 
 fn command(line: &str) -> Markup {
     html! { pre.command { code { (line) } } }
-}
-
-fn shell_quote(text: &str) -> String {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

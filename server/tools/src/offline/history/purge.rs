@@ -67,9 +67,16 @@ pub(super) fn run(args: &PurgeArgs) -> Result<String, Box<dyn Error>> {
         )
     });
     let shard = shard.unwrap_or_default();
+    let upgrade = match info.text("raft_semantics_level") {
+        "1" => {
+            " The field names of deleted stream entries remain until you run `steadfast cluster \
+             finalize-upgrade` and purge again."
+        }
+        _ => "",
+    };
     Ok(format!(
         "purged {node}: it now has one snapshot of the current data, and the log after it. Its slow \
-         log and the recorded ONCE replies were erased.{jobs}{shard} {OTHER_COPIES}."
+         log and the recorded ONCE replies were erased.{jobs}{upgrade}{shard} {OTHER_COPIES}."
     ))
 }
 

@@ -12,6 +12,9 @@ use thiserror::Error;
 use crate::offline::recover::RecoverError;
 use crate::offline::replay::ReplayError;
 
+const DISK_ADVICE: &str = "If the disk is full, set TMPDIR to a directory on a disk that has room for \
+     the input and for one more snapshot.";
+
 /// An error that prevented the new data directory from being written.
 #[derive(Debug, Error)]
 pub(super) enum MigrateError {
@@ -24,9 +27,14 @@ pub(super) enum MigrateError {
     #[error("cannot run --old-binary {}: {source}.", .path.display())]
     CannotRun { path: PathBuf, source: io::Error },
     #[error(
-        "the old program has failed ({0}). Its reason is above. If it cannot read the files, pass \
-         the program that has written them as --old-binary."
+        "--old-binary {} is not a steadfast from before version 0.2.0: its --version prints \
+         {version:?}. Pass the program that has written the data.",
+        .path.display()
     )]
+    WrongProgram { path: PathBuf, version: String },
+    #[error("cannot copy {} to {}: {source}. {DISK_ADVICE}", .from.display(), .to.display())]
+    Copy { from: PathBuf, to: PathBuf, source: io::Error },
+    #[error("the old program has failed ({0}). Its reason is above. {DISK_ADVICE}")]
     OldProgramFailed(ExitStatus),
     #[error(
         "this development build cannot tell whether the input has all acknowledged writes. The \

@@ -18,6 +18,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::shell::shell_word;
 use steadfast_server::private_files::{create_private_file, rename_durably, with_suffix};
 
 use error::MigrateError;
@@ -25,7 +26,9 @@ use old_files::Writer;
 use old_program::OldProgram;
 
 use crate::offline::check::rdb::verify_rdb;
-use crate::offline::recover::{RecoverError, ShardOutputs, how_to_start, output, random_id};
+use crate::offline::recover::{
+    RecoverError, ShardOutputs, check_distinct, how_to_start, output, random_id,
+};
 use crate::offline::{exit_code, past, replay};
 use crate::paths::PathKind;
 use crate::progress::print_notice;
@@ -65,7 +68,9 @@ pub(crate) fn run(args: &MigrateArgs) -> ExitCode {
         let (work_path, shards) = (work.path().to_owned(), ShardOutputs::default());
         let interrupted_shards = shards.clone();
         let _handler = on_stop_signal(move |signal| {
-            let _ = fs::remove_dir_all(&work_path); // it holds a copy of the data
+            // It holds a copy of the data, to which the main thread may still be adding files.
+            let has_grown = |error: io::Error| error.kind() == io::ErrorKind::DirectoryNotEmpty;
+            while fs::remove_dir_all(&work_path).is_err_and(has_grown) {}
             interrupted_shards.remove_all();
             print_notice(format!("steadfast: interrupted. {OUTCOME}"));
             signal.exit()
@@ -76,9 +81,11 @@ pub(crate) fn run(args: &MigrateArgs) -> ExitCode {
 }
 
 fn migrate(args: &MigrateArgs, work: &Path, shards: &ShardOutputs) -> Result<(), MigrateError> {
+    check_distinct(&args.dirs)?;
     let writer = old_files::writer_of(&args.dirs)?;
+    let program = old_program::locate(&args.old_binary)?;
     let copies = old_files::copy_all(&args.dirs, work)?;
-    let old = OldProgram::new(&args.old_binary, &copies, &args.dirs)?;
+    let old = OldProgram { path: &program, copies: &copies, originals: &args.dirs };
     let recovered = work.join("recovered");
     if writer == Writer::Version0_1 {
         old.recover(&recovered, args.accept_loss)?;
@@ -101,7 +108,10 @@ fn migrate(args: &MigrateArgs, work: &Path, shards: &ShardOutputs) -> Result<(),
         fs::remove_dir_all(work).map_err(MigrateError::io("remove", work))?;
         store_export(exported, &args.output)?;
     }
-    println!("Keep the old directories and the old program for as long as you need their history.");
+    println!(
+        "For a cluster, then add the other members with empty directories (docs/membership.md).\n\
+         Keep the old directories and the old program for as long as you need their history."
+    );
     Ok(())
 }
 
@@ -128,7 +138,7 @@ fn convert(
         if written.machine.digest() != digest {
             return Err(MigrateError::Differs(dir));
         }
-        println!("Converted {keys} keys. They match the digests of both versions.");
+        println!("Converted {keys} keys. The new directory has the same data as the replayed log.");
     }
     instructions.iter().for_each(|text| println!("{text}"));
     Ok(())
@@ -144,7 +154,7 @@ fn store_export(mut exported: File, output: &Path) -> Result<(), MigrateError> {
     let written = File::open(&part).map_err(&to_error)?;
     let keys = verify_rdb(written, &|_, _| ()).map_err(MigrateError::Export)?.keys;
     rename_durably(&part, &path).map_err(&to_error)?;
-    let dir = output.display();
+    let dir = shell_word(output);
     println!(
         "Wrote {keys} keys to {}. From a development build, only the keys and the functions are sure \
          to arrive. The password and the users may not, and the settings, ONCE sessions and cached \

@@ -79,9 +79,9 @@ pub(super) fn copy_all(dirs: &[PathBuf], work: &Path) -> Result<Vec<PathBuf>, Mi
         )?);
         let copy = work.join(format!("input-{number}-copy"));
         fs::create_dir(&copy).map_err(MigrateError::io("create", &copy))?;
-        for file in files_in(dir)?.iter().filter(|path| path.is_file()) {
-            let to = copy.join(file.file_name().expect("a listed file has a name"));
-            fs::copy(file, to).map_err(MigrateError::io("make a temporary copy of", file))?;
+        for from in files_in(dir)?.into_iter().filter(|path| path.is_file()) {
+            let to = copy.join(from.file_name().expect("a listed file has a name"));
+            fs::copy(&from, &to).map_err(|source| MigrateError::Copy { from, to, source })?;
         }
         copies.push(copy);
     }

@@ -5,35 +5,39 @@ use std::process::{Command, Stdio};
 
 use super::MigrateError;
 
-/// The old program and its input.
-pub(super) struct OldProgram<'a> {
-    path: PathBuf,
-    copies: &'a [PathBuf],
-    originals: &'a [PathBuf],
+/// What `--version` prints for version 0.1.0, and for the development builds before and after it.
+const OLD_VERSIONS: [&str; 2] = ["steadfast 0.1.0", "steadfast 0.2.0-dev"];
+
+/// Returns the absolute path of the program, once it has proved to be an old one. A search in `PATH`
+/// would usually find the new program.
+pub(super) fn locate(path: &Path) -> Result<PathBuf, MigrateError> {
+    let to_error = |source| MigrateError::CannotRun { path: path.into(), source };
+    let absolute = std::path::absolute(path).map_err(to_error)?;
+    let output = Command::new(&absolute).arg("--version").output().map_err(to_error)?;
+    let version = String::from_utf8_lossy(&output.stdout).lines().take(1).collect::<String>();
+    if !OLD_VERSIONS.iter().any(|old| version.starts_with(old)) {
+        return Err(MigrateError::WrongProgram { path: path.into(), version });
+    }
+    Ok(absolute)
 }
 
-impl<'a> OldProgram<'a> {
-    /// `path` names a file. A search in `PATH` would usually find the new program.
-    pub(super) fn new(
-        path: &Path,
-        copies: &'a [PathBuf],
-        originals: &'a [PathBuf],
-    ) -> Result<Self, MigrateError> {
-        let absolute = std::path::absolute(path);
-        let path =
-            absolute.map_err(|source| MigrateError::CannotRun { path: path.into(), source })?;
-        Ok(Self { path, copies, originals })
-    }
+/// The old program and its input.
+pub(super) struct OldProgram<'a> {
+    pub(super) path: &'a Path,
+    pub(super) copies: &'a [PathBuf],
+    pub(super) originals: &'a [PathBuf],
+}
 
+impl OldProgram<'_> {
     fn command(&self, tool: &str) -> Command {
-        let mut command = Command::new(&self.path);
+        let mut command = Command::new(self.path);
         command.arg(tool).stdin(Stdio::null());
         command
     }
 
-    /// Returns whether the program has the tool `recover`. One that cannot run fails later.
+    /// Returns whether the program has the tool `recover`.
     pub(super) fn can_recover(&self) -> bool {
-        self.command("help").arg("recover").output().map_or(true, |it| it.status.success())
+        self.command("help").arg("recover").output().is_ok_and(|it| it.status.success())
     }
 
     /// Replays the most recent log of the copies into the directory `output`.
@@ -61,7 +65,7 @@ impl<'a> OldProgram<'a> {
         println!("Replaying the log with {}.", self.path.display());
         let output = command.output();
         let output =
-            output.map_err(|source| MigrateError::CannotRun { path: self.path.clone(), source })?;
+            output.map_err(|source| MigrateError::CannotRun { path: self.path.into(), source })?;
         self.report(&output.stdout).for_each(|line| println!("  {line}"));
         self.report(&output.stderr).for_each(|line| eprintln!("  {line}"));
         let status = output.status;

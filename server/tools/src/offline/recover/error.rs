@@ -63,9 +63,6 @@ pub(in crate::offline) enum RecoverError {
     OutputNotEmpty(PathBuf),
     #[error(transparent)]
     OpenOutput(#[from] DirectoryError),
-    #[error(
-        "failed to write {output}, which is now incomplete. Empty it before you try again. Cause: \
-         {source}"
-    )]
+    #[error("failed to write {output}: {}.", .source.without_advice())]
     Write { output: String, source: StoreError },
 }

@@ -57,11 +57,8 @@ impl<'a> InputDirs<'a> {
     /// Opens the directories, and groups them by their cluster.
     pub(super) fn open_groups(dirs: &[&'a PathBuf]) -> Result<Vec<Self>, RecoverError> {
         let mut groups: Vec<Vec<InputDir<'a>>> = Vec::new();
-        let mut seen = BTreeSet::new();
+        super::check_distinct(dirs.iter().copied())?;
         for &dir in dirs {
-            if !seen.insert(dir.canonicalize().unwrap_or_else(|_| dir.clone())) {
-                return Err(RecoverError::DuplicateInput(dir.clone()));
-            }
             replay::check_import_finished(dir)?;
             let input = InputDir { dir, log: replay::open(dir)?, is_replaced: false };
             if input.formation().is_empty() && dirs.len() > 1 {

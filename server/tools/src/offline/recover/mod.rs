@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use clap::Args;
 use steadfast_core::base::stamp::Stamp;
 use steadfast_core::machine::StateMachine;
+use steadfast_replication::shell::shell_word;
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::Point;
 use steadfast_server::os::fill_entropy;
@@ -229,9 +230,20 @@ fn read_archive(args: &RecoverArgs, dir: &Path) -> Result<RecoveredState, Recove
     Ok(RecoveredState { machine: state.machine, newest_stamp, risks: vec![risk] })
 }
 
+/// Refuses a directory that is given twice, because it would count as two members.
+pub(super) fn check_distinct<'a>(
+    dirs: impl IntoIterator<Item = &'a PathBuf>,
+) -> Result<(), RecoverError> {
+    let mut seen = BTreeSet::new();
+    let is_repeated =
+        |dir: &&PathBuf| !seen.insert(dir.canonicalize().unwrap_or_else(|_| dir.into()));
+    let repeated = dirs.into_iter().find(is_repeated);
+    repeated.map_or(Ok(()), |dir| Err(RecoverError::DuplicateInput(dir.clone())))
+}
+
 /// Returns what the operator must do with a new directory.
 pub(super) fn how_to_start(dir: &Path, machine: &StateMachine) -> String {
-    let (dir, to) = (dir.display(), machine.applied_index());
+    let (dir, to) = (shell_word(dir), machine.applied_index());
     let Some(layout) = machine.shard() else {
         return format!(
             "Wrote {dir}: node 1 of a new cluster. Keep all old nodes stopped, and start it with `steadfast server --dir {dir}`."

@@ -62,7 +62,8 @@ pub(in crate::offline) fn open(dir: &Path) -> Result<FileDisk, RecoverError> {
     check(dir, &[]).map(|()| disk)
 }
 
-/// Writes the state as the data directory of a new node. No node starts on an unfinished one.
+/// Writes the state as the data directory of a new node. After an error, it removes what it has written.
+/// No node starts on what a crash leaves.
 pub(in crate::offline) fn write(
     dir: &Path,
     storage_id: u128,
@@ -85,6 +86,15 @@ pub(in crate::offline) fn write(
         progress.set_done(written);
         Ok(chunk)
     });
-    let created = runtime.block_on(create(disk, LogConfig::default(), storage_id, end, &mut state));
-    created.map_err(|source| RecoverError::Write { output: dir.display().to_string(), source })
+    let created =
+        create(Arc::<FileDisk>::clone(&disk), LogConfig::default(), storage_id, end, &mut state);
+    let Err(source) = runtime.block_on(created) else { return Ok(()) };
+    // The directory was empty, and `disk` still locks it. The next run reports a file that remains.
+    for file in files_in(dir).unwrap_or_default() {
+        let _ = fs::remove_file(file);
+    }
+    if signals.has_arrived() {
+        return Err(RecoverError::Interrupted);
+    }
+    Err(RecoverError::Write { output: dir.display().to_string(), source })
 }
