@@ -4,7 +4,7 @@
 //! `driver::open` recovers a data directory and returns the loops that the server runs. The event
 //! loop talks to them through `api`. A module imports only from the layers above it in this list:
 //!
-//! 1. `ports` (clock, network and disk), `codec`, `histogram`, `secret`: primitives.
+//! 1. `ports` (clock, network and disk), `codec`, `histogram`, `secret`, `shell`: primitives.
 //! 2. `membership`: the member list and cluster bootstrap.
 //! 3. `types`: shared data and size limits.
 //! 4. `wire`: the messages between nodes. Types of the `raft` crate never reach the network or the

@@ -35,7 +35,7 @@ const CRATES: [Crate; 4] = [
         folder: "replication",
         modules_max: 13,
         layers: &[
-            &["ports", "histogram", "secret", "codec"],
+            &["ports", "histogram", "secret", "shell", "codec"],
             &["membership"],
             &["types"],
             &["wire"],
