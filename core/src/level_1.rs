@@ -24,6 +24,16 @@ pub(crate) const fn keeps_stream_names(level: u32) -> bool {
     level == FIRST_LEVEL
 }
 
+/// Whether eviction protects keys only for the commands that have used them, and not for lacking a
+/// TTL (`state/eviction/level_1.rs`). Fewer commands give a role to a key, and a string with any role
+/// counts as a lock.
+pub(crate) const fn evicts_by_use(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
+/// A blocking pop marks at most this many of its keys as queues.
+pub(crate) const RECORDED_QUEUES_MAX: usize = 256;
+
 /// Prints a score that can become part of the state. Level 1 prints no integer from 2^52 on in full.
 pub fn print_score_at(level: u32, score: f64) -> String {
     let is_large = score.is_finite() && score.abs() >= (1_u64 << 52) as f64;

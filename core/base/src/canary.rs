@@ -75,6 +75,10 @@ pub enum Canary {
     ProtectedKeysEvicted,
     /// Lists, sorted sets and streams are protected even if they have a TTL.
     ExpiringListsKept,
+    /// Keys without a TTL are evicted although they are within their share.
+    PersistentKeysEvicted,
+    /// Keys without a TTL are evicted although another group fills the memory.
+    GroupsIgnored,
     /// The leader chooses the keys to evict without regard to reads.
     EvictionIgnoresReads,
     /// A pop does not record that its collection is a queue.

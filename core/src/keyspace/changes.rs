@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 
 use super::changed_keys::KeyChange;
-use super::classes::{ClassRules, ClassUsage, EvictionClass};
+use super::classes::{ClassRules, ClassUsage, Stratum};
 use super::database::MemoryUsage;
 use super::defrag::size_class;
 use super::expiry_index::{ExpiryEntry, ExpiryIndex};
@@ -45,8 +45,8 @@ impl Contribution {
     }
 
     #[inline]
-    fn account(&self, usages: [&mut MemoryUsage; 2], class: EvictionClass, is_added: bool) {
-        MemoryUsage::account_item(usages, (class, self.size_class), self.used_bytes, is_added);
+    fn account(&self, usages: [&mut MemoryUsage; 2], stratum: Stratum, is_added: bool) {
+        MemoryUsage::account_item(usages, (stratum, self.size_class), self.used_bytes, is_added);
     }
 }
 
@@ -67,7 +67,6 @@ impl Keyspace {
         let mut items = database.slots.at_mut(slot);
         let location = Location { db, slot, position: items.len() };
         items.push(self.hash_key, key, record);
-        database.count(location, true);
         self.add_contribution(location, WHOLE, 0, work);
         self.update_tables(location);
         self.note_change(location, KeyChange::Value);
@@ -80,7 +79,7 @@ impl Keyspace {
         let digest = self.subtract_contribution(location, WHOLE);
         let database = &mut self.databases[location.db];
         database.add_to_digest(location.slot, digest.wrapping_neg());
-        database.count(location, false);
+        database.change_stratum(location, database.stratum_at(location), Stratum::NONE);
         let last = database.slots.at(location.slot).len() - 1;
         database.copy_for_snapshot(location.slot, Some(last));
         let item =
@@ -102,7 +101,6 @@ impl Keyspace {
         database.copy_for_snapshot(slot, Some(position));
         database.slots.at_mut(slot).swap_insert(self.hash_key, position, item);
         let location = Location { db, slot, position };
-        database.count(location, true);
         self.add_contribution(location, WHOLE, 0, work);
         self.update_tables(location);
         location
@@ -164,7 +162,7 @@ impl Keyspace {
         if !core::mem::take(&mut self.has_stale_classes) && rules == self.rules {
             return;
         }
-        self.rules = rules;
+        let old_rules = core::mem::replace(&mut self.rules, rules);
         for (db, database) in self.databases.numbered_mut().filter(|(_, it)| it.keys > 0) {
             work.scan_slots(SLOTS);
             work.search(database.keys);
@@ -172,14 +170,18 @@ impl Keyspace {
                 for position in 0..database.slots.at(slot).len() {
                     let (location, item) =
                         (Location { db, slot, position }, database.slots.at(slot).item(position));
-                    let (old, new) =
-                        (database.class_at(location), self.rules.class_of(db, &item, work));
                     let key = ClassUsage { keys: 1, bytes: item.used_bytes() };
+                    let old = database.stratum_at(location);
+                    let new = self.rules.class_of(db, &item, work).stratum(key.bytes);
                     for usage in [&mut database.usage, &mut self.usage] {
                         usage.account(old, key, false);
                         usage.account(new, key, true);
                     }
-                    database.change_class(location, old, new);
+                    for (rules, is_added) in [(&old_rules, false), (&self.rules, true)] {
+                        let usages = [&mut database.usage, &mut self.usage];
+                        MemoryUsage::account_lock(usages, rules.lock_like(&item), is_added);
+                    }
+                    database.change_stratum(location, old, new);
                 }
             }
         }
@@ -236,12 +238,12 @@ impl Keyspace {
         let before = Contribution::of(&mut self.scratch, &old, WHOLE);
         let after = Contribution::of(&mut self.scratch, &new, WHOLE);
         work.add_bytes(after.hashed_bytes);
-        let (old_class, class) =
-            (database.class_at(location), self.rules.class_of(location.db, &new, work));
-        before.account([&mut database.usage, &mut self.usage], old_class, false);
-        after.account([&mut database.usage, &mut self.usage], class, true);
+        let old_stratum = database.stratum_at(location);
+        let stratum = self.rules.class_of(location.db, &new, work).stratum(after.used_bytes);
+        before.account([&mut database.usage, &mut self.usage], old_stratum, false);
+        after.account([&mut database.usage, &mut self.usage], stratum, true);
         database.deadlines.update_fields(&old, &new);
-        database.change_class(location, old_class, class);
+        database.change_stratum(location, old_stratum, stratum);
         self.finish_change(location, after.digest.wrapping_sub(before.digest));
         self.note_change(location, KeyChange::Value);
     }
@@ -359,10 +361,10 @@ impl Keyspace {
         let before = Contribution::of(&mut self.scratch, &old, WHOLE);
         let after = Contribution::of(&mut self.scratch, &new, WHOLE);
         work.add_bytes(after.hashed_bytes);
-        let (old_class, class) =
-            (database.class_at(location), self.rules.class_of(location.db, &new, work));
-        before.account([&mut database.usage, &mut self.usage], old_class, false);
-        after.account([&mut database.usage, &mut self.usage], class, true);
+        let old_stratum = database.stratum_at(location);
+        let stratum = self.rules.class_of(location.db, &new, work).stratum(after.used_bytes);
+        before.account([&mut database.usage, &mut self.usage], old_stratum, false);
+        after.account([&mut database.usage, &mut self.usage], stratum, true);
         if old.record.expires_at != record.expires_at {
             let hash = hash_of(self.hash_key, old.key);
             let is_shared = slot.shares_expiry_entry(self.hash_key, hash, location.position);
@@ -370,10 +372,11 @@ impl Keyspace {
             database.deadlines.remove(deadline(old.record.expires_at), is_shared);
             database.deadlines.add(deadline(record.expires_at));
         }
-        MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &old, false);
-        MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &new, true);
+        let (old_lock, lock) = (self.rules.lock_like(&old), self.rules.lock_like(&new));
+        MemoryUsage::account_lock([&mut database.usage, &mut self.usage], old_lock, false);
+        MemoryUsage::account_lock([&mut database.usage, &mut self.usage], lock, true);
         database.deadlines.update_fields(&old, &new);
-        database.change_class(location, old_class, class);
+        database.change_stratum(location, old_stratum, stratum);
         after.digest.wrapping_sub(before.digest)
     }
 
@@ -386,9 +389,9 @@ impl Keyspace {
         let slot = database.slots.at(location.slot);
         let item = slot.item(location.position);
         let contribution = Contribution::of(&mut self.scratch, &item, range);
-        let class = database.class_at(location);
-        contribution.account([&mut database.usage, &mut self.usage], class, false);
-        MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &item, false);
+        let (stratum, lock) = (database.stratum_at(location), self.rules.lock_like(&item));
+        contribution.account([&mut database.usage, &mut self.usage], stratum, false);
+        MemoryUsage::account_lock([&mut database.usage, &mut self.usage], lock, false);
         let at = item.record.expires_at;
         if at != NEVER {
             let hash = hash_of(self.hash_key, item.key);
@@ -413,15 +416,16 @@ impl Keyspace {
         let contribution = Contribution::of(&mut self.scratch, &item, range);
         work.add_bytes(contribution.hashed_bytes);
         let class = self.rules.class_of(location.db, &item, work);
-        contribution.account([&mut database.usage, &mut self.usage], class, true);
-        MemoryUsage::account_lock([&mut database.usage, &mut self.usage], &item, true);
+        let (stratum, lock) = (class.stratum(contribution.used_bytes), self.rules.lock_like(&item));
+        contribution.account([&mut database.usage, &mut self.usage], stratum, true);
+        MemoryUsage::account_lock([&mut database.usage, &mut self.usage], lock, true);
         let at = item.record.expires_at;
         if at != NEVER {
             let hash = hash_of(self.hash_key, item.key);
             database.deadlines.add(ExpiryEntry { at, slot: location.slot, hash });
         }
         database.deadlines.index_fields(item, true);
-        database.change_class(location, database.class_at(location), class);
+        database.change_stratum(location, database.stratum_at(location), stratum);
         self.finish_change(location, contribution.digest.wrapping_sub(old_digest));
     }
 

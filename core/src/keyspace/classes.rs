@@ -17,52 +17,149 @@ use crate::types::value::{CollectionRef, ItemRef, KeyRole, TypeName};
 
 /// The kinds of keys that eviction tells apart. A *collection* is a list, sorted set or stream
 /// without a TTL.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum EvictionClass {
-    /// A key without protection.
-    #[default]
+    /// A key with a TTL, or any key under `evict-protect no`.
     Ordinary,
     /// A lock-like key that is small enough to be a lock.
     Lock,
     /// Any other lock-like key.
     LargeLock,
+    /// A key that is never evicted.
+    Protected,
+    /// A key without a TTL that is no collection.
+    Persistent,
     /// A collection that has never been popped from.
     Unpopped,
     /// A collection with [`KeyRole::POPPED`].
     Popped,
     /// A collection with [`KeyRole::QUEUE`].
     Queue,
-    /// A key that is never evicted.
-    Protected,
 }
 
 impl EvictionClass {
-    pub(crate) const COUNT: usize = Self::ALL.len();
-    /// All classes, from the least protected to the most protected.
-    pub(crate) const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Ordinary,
         Self::Lock,
         Self::LargeLock,
+        Self::Protected,
+        Self::Persistent,
         Self::Unpopped,
         Self::Popped,
         Self::Queue,
-        Self::Protected,
     ];
 
     /// Returns whether the keys of this class may hold jobs.
     pub(crate) const fn is_collection(self) -> bool {
         matches!(self, Self::Unpopped | Self::Popped | Self::Queue)
     }
+
+    /// Returns the stratum of a key of this class that uses `bytes`.
+    #[inline]
+    pub(super) fn stratum(self, bytes: u64) -> Stratum {
+        let Some(sized) = (self as u8).checked_sub(FIRST_SIZED) else { return Stratum(self as u8) };
+        let size = ((bytes >> 5 | 1).ilog2() as u8 / 4).min(SIZES - 1);
+        Stratum(FIRST_SIZED + sized * SIZES + size)
+    }
+
+    pub(crate) const fn strata(self) -> Strata {
+        match (self as u8).checked_sub(FIRST_SIZED) {
+            Some(sized) => Strata(((1 << SIZES) - 1) << (FIRST_SIZED + sized * SIZES)),
+            None => Strata(1 << self as u8),
+        }
+    }
 }
 
-/// Whether each class is selected, in the order of [`EvictionClass::ALL`].
-pub(crate) type ClassSet = [bool; EvictionClass::COUNT];
+/// This class and the later ones have a stratum for each of [`SIZES`].
+const FIRST_SIZED: u8 = EvictionClass::Persistent as u8;
+/// Below 512 bytes, 8 KiB, 128 KiB and 2 MiB, and the rest.
+const SIZES: u8 = 5;
 
-/// The number and the estimated size of the keys in one class.
+/// The keys of one class, and of similar size if they have no TTL. A sample of a whole class could
+/// miss the few large keys that use most of its memory.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Stratum(u8);
+
+impl Stratum {
+    pub(crate) const COUNT: usize =
+        (FIRST_SIZED + (EvictionClass::ALL.len() as u8 - FIRST_SIZED) * SIZES) as usize;
+    /// The stratum of a new key until it is counted.
+    pub(super) const NONE: Self = Self(u8::MAX);
+
+    pub(crate) const fn index(self) -> usize {
+        self.0 as usize
+    }
+
+    pub(crate) const fn class(self) -> EvictionClass {
+        EvictionClass::ALL[match self.0.checked_sub(FIRST_SIZED) {
+            Some(sized) => FIRST_SIZED + sized / SIZES,
+            None => self.0,
+        } as usize]
+    }
+}
+
+impl Default for Stratum {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
+/// A set of strata. Within a class, it yields the largest keys first.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Strata(u32);
+
+impl Strata {
+    pub(crate) const NONE: Self = Self(0);
+    pub(crate) const ALL: Self = Self((1 << Stratum::COUNT) - 1);
+
+    pub(crate) const fn contains(self, stratum: Stratum) -> bool {
+        self.0 >> stratum.0 & 1 == 1
+    }
+
+    pub(crate) const fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    pub(crate) const fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
+    #[inline]
+    pub(crate) fn iter(mut self) -> impl Iterator<Item = Stratum> + Clone {
+        core::iter::from_fn(move || {
+            let highest = self.0.checked_ilog2()?;
+            self.0 ^= 1 << highest;
+            Some(Stratum(highest as u8))
+        })
+    }
+}
+
+impl From<Stratum> for Strata {
+    fn from(stratum: Stratum) -> Self {
+        Self(1 << stratum.0)
+    }
+}
+
+impl<T: Into<Self>> FromIterator<T> for Strata {
+    fn from_iter<I: IntoIterator<Item = T>>(parts: I) -> Self {
+        parts.into_iter().fold(Self::NONE, |all, part| all.union(part.into()))
+    }
+}
+
+/// The number and the estimated size of some keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ClassUsage {
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
+}
+
+impl core::iter::Sum for ClassUsage {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), |sum, it| Self {
+            keys: sum.keys + it.keys,
+            bytes: sum.bytes + it.bytes,
+        })
+    }
 }
 
 /// A way in which an operator has named keys that must not be evicted.
@@ -108,6 +205,8 @@ pub(crate) struct ClassRules {
     pub(crate) requires_ttl: bool,
     /// Set by `evict-protect no`.
     pub(crate) protects_only_names: bool,
+    /// Set at level 1, where a key stays lock-like without its TTL.
+    pub(crate) has_untimed_locks: bool,
     pub(crate) names: Vec<ProtectedName>,
 }
 
@@ -115,6 +214,13 @@ impl ClassRules {
     /// Returns whether a key can change its class by moving to another database.
     pub(super) fn depend_on_database(&self) -> bool {
         self.names.iter().any(|name| !matches!(name, ProtectedName::Pattern(_)))
+    }
+
+    /// Returns the properties of an item that uses the share of the locks.
+    #[inline(always)]
+    #[allow(clippy::inline_always)] // runs on every write, and usually returns at once
+    pub(super) fn lock_like(&self, item: &ItemRef<'_>) -> Option<LockLike> {
+        LockLike::of(item).filter(|_| item.record.expires_at != NEVER || self.has_untimed_locks)
     }
 
     /// Returns the class of an item in database `db`, and charges the pattern matching to `work`.
@@ -130,15 +236,18 @@ impl ClassRules {
             EvictionClass::Protected
         } else if self.protects_only_names {
             EvictionClass::Ordinary
-        } else if let Some(lock) = LockLike::of(item).filter(|_| !is_injected(Canary::LocksEvicted))
+        } else if let Some(lock) = self.lock_like(item)
+            && !is_injected(Canary::LocksEvicted)
         {
             if lock.is_token() { EvictionClass::Lock } else { EvictionClass::LargeLock }
         } else if record.value.type_name().is_queue()
             && (!has_ttl || is_injected(Canary::ExpiringListsKept))
         {
             class_of_collection(record.value.as_collection(), record.role)
-        } else {
+        } else if has_ttl || is_injected(Canary::PersistentKeysEvicted) {
             EvictionClass::Ordinary
+        } else {
+            EvictionClass::Persistent
         }
     }
 

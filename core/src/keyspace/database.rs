@@ -3,23 +3,22 @@
 use alloc::boxed::Box;
 
 use super::Location;
-use super::classes::{ClassUsage, EvictionClass};
+use super::classes::{ClassUsage, Strata, Stratum};
 use super::cow::FrozenDatabase;
 use super::defrag::SIZE_CLASSES;
 use super::expiry_index::ExpiryIndex;
-use super::key_counts::{ALL_CLASSES, KeyCounts};
+use super::key_counts::KeyCounts;
 use super::locks::{LockLike, LockUsage};
 use super::slot_groups::Slots;
 use crate::types::FreeQueue;
 use crate::types::digest::deletion_term;
-use crate::types::value::ItemRef;
 
 /// The estimated memory usage of one database, or of all databases together.
 #[derive(Debug, Default)]
 pub(super) struct MemoryUsage {
     /// Keys and values.
     pub(super) item_bytes: u64,
-    pub(super) classes: [ClassUsage; EvictionClass::COUNT],
+    pub(super) strata: [ClassUsage; Stratum::COUNT],
     /// The part of `item_bytes` that belongs to each size class.
     bytes_by_size: [u64; SIZE_CLASSES],
     /// The memory charged for slot tables (`slot_tables.rs`).
@@ -32,17 +31,17 @@ impl MemoryUsage {
         &self.bytes_by_size
     }
 
-    /// Adds the bytes of an item of the given class and size class, or subtracts them. `usages`
+    /// Adds the bytes of an item of the given stratum and size class, or subtracts them. `usages`
     /// holds the database's usage and the total usage, and both are updated.
     #[inline]
     pub(super) fn account_item(
         usages: [&mut Self; 2],
-        (class, size): (EvictionClass, usize),
+        (stratum, size): (Stratum, usize),
         bytes: u64,
         is_added: bool,
     ) {
         for usage in usages {
-            usage.account(class, ClassUsage { keys: 1, bytes }, is_added);
+            usage.account(stratum, ClassUsage { keys: 1, bytes }, is_added);
             usage.account_size(size, bytes, is_added);
         }
     }
@@ -54,8 +53,8 @@ impl MemoryUsage {
     }
 
     #[inline]
-    pub(super) fn account(&mut self, class: EvictionClass, change: ClassUsage, is_added: bool) {
-        let ClassUsage { keys, bytes } = &mut self.classes[class as usize];
+    pub(super) fn account(&mut self, stratum: Stratum, change: ClassUsage, is_added: bool) {
+        let ClassUsage { keys, bytes } = &mut self.strata[stratum.index()];
         if is_added {
             (*keys, *bytes) = (*keys + change.keys, *bytes + change.bytes);
             self.item_bytes += change.bytes;
@@ -68,8 +67,8 @@ impl MemoryUsage {
 
     /// Adds or subtracts a whole database.
     pub(super) fn account_database(&mut self, database: &Self, is_added: bool) {
-        for (class, usage) in EvictionClass::ALL.into_iter().zip(database.classes) {
-            self.account(class, usage, is_added);
+        for stratum in Strata::ALL.iter() {
+            self.account(stratum, database.strata[stratum.index()], is_added);
         }
         for (size, bytes) in database.bytes_by_size.into_iter().enumerate() {
             self.account_size(size, bytes, is_added);
@@ -85,9 +84,9 @@ impl MemoryUsage {
     /// Adds a lock-like item to the lock counts, or subtracts it. `usages` holds the database's
     /// usage and the total usage, and both are updated. Does nothing for other items.
     #[inline(always)]
-    #[allow(clippy::inline_always)] // avoids copying the large item struct
-    pub(super) fn account_lock(usages: [&mut Self; 2], item: &ItemRef<'_>, is_added: bool) {
-        if let Some(lock) = LockLike::of(item) {
+    #[allow(clippy::inline_always)] // runs on every write, and usually does nothing
+    pub(super) fn account_lock(usages: [&mut Self; 2], lock: Option<LockLike>, is_added: bool) {
+        if let Some(lock) = lock {
             usages.into_iter().for_each(|usage| usage.locks.count(lock, is_added));
         }
     }
@@ -164,34 +163,37 @@ impl Database {
     }
 
     #[inline]
-    pub(super) fn class_at(&self, location: Location) -> EvictionClass {
-        self.slots.at(location.slot).eviction_data()[location.position].class()
+    pub(super) fn stratum_at(&self, location: Location) -> Stratum {
+        self.slots.at(location.slot).eviction_data()[location.position].stratum()
     }
 
-    /// Counts the key at `location`, which was just added or is about to be removed.
-    pub(super) fn count(&mut self, location: Location, is_added: bool) {
-        self.keys = if is_added { self.keys + 1 } else { self.keys - 1 };
-        self.counts.count(location.slot, self.class_at(location), is_added);
-    }
-
-    /// Moves the key at `location` from the class `old` to `new`. The caller accounts for its memory.
+    /// Moves the key at `location` from the stratum `old` to `new`. A key that was just added comes
+    /// from [`Stratum::NONE`], and one that is about to be removed goes there. The caller accounts
+    /// for its memory.
     #[inline]
-    pub(super) fn change_class(
-        &mut self,
-        location: Location,
-        old: EvictionClass,
-        new: EvictionClass,
-    ) {
+    pub(super) fn change_stratum(&mut self, location: Location, old: Stratum, new: Stratum) {
         if old != new {
-            self.slots.at_mut(location.slot).set_class(location.position, new);
+            self.recount(location, old, new);
+        }
+    }
+
+    fn recount(&mut self, location: Location, old: Stratum, new: Stratum) {
+        if old == Stratum::NONE {
+            self.keys += 1;
+        } else {
             self.counts.count(location.slot, old, false);
+        }
+        if new == Stratum::NONE {
+            self.keys -= 1;
+        } else {
             self.counts.count(location.slot, new, true);
+            self.slots.at_mut(location.slot).set_stratum(location.position, new);
         }
     }
 
     /// Returns the slot and position of the key at `rank`, in slot order.
     pub(super) fn locate_rank(&self, rank: usize) -> Option<(u16, usize)> {
-        let bucket = self.counts.find(ALL_CLASSES, rank)?;
+        let bucket = self.counts.find(Strata::ALL, rank)?;
         let (mut slot, mut position) = (bucket.first_slot, bucket.rank);
         while let Some(rest) = position.checked_sub(self.slots.get(slot)?.len()) {
             (slot, position) = (slot + 1, rest);
@@ -220,7 +222,7 @@ impl Database {
     /// Asserts that the counters are consistent, without reading any item.
     pub(super) fn assert_counters(&self) {
         let deadlines = (self.deadlines.count() as usize).max(self.deadlines.field_count());
-        assert_eq!(self.counts.total(ALL_CLASSES), self.keys, "the slots' key counts add up");
+        assert_eq!(self.counts.total(Strata::ALL), self.keys, "the slots' key counts add up");
         assert_eq!(
             self.keys == 0,
             self.usage.item_bytes == 0,

@@ -1,9 +1,9 @@
 //! Decides which lock-like keys are protected from eviction.
 //!
-//! A lock-like key is a string that was created by a single command with `NX` and a TTL, which is
-//! how locks are acquired. Cache entries and idempotency keys are often created the same way, and
-//! the only difference is that they far outnumber locks. Protection is therefore limited to a
-//! fraction of memory.
+//! A lock-like key is a string with a TTL that was created with `NX`, which is how locks are
+//! acquired. Cache entries and idempotency keys are often created the same way, and the only
+//! difference is that they far outnumber locks. Protection is therefore limited to a fraction of
+//! memory.
 //!
 //! The memory usage of lock-like keys is tracked by size class and TTL class. The counts are
 //! derived from the keys alone, so they are equal on all replicas and are not part of snapshots or
@@ -17,8 +17,6 @@ use crate::types::value::{ItemRef, KeyRole, log_class};
 const SHARE_DIVISOR: u64 = 20;
 /// The maximum expected size of a lock's key and value together.
 pub(crate) const TOKEN_BYTES_MAX: usize = 512;
-/// The number of protected groups (see [`LockUsage::protects`]).
-pub(crate) const GROUPS: u64 = 3;
 
 /// Returns the bytes that each group of protected lock-like keys may use, given the memory limit.
 pub(crate) const fn share_of(limit: u64) -> u64 {
@@ -40,7 +38,7 @@ impl LockLike {
     #[inline(always)]
     #[allow(clippy::inline_always)] // runs on every write, and usually returns at the first line
     pub(crate) fn of(item: &ItemRef<'_>) -> Option<Self> {
-        let ttl = item.record.role.filter(|role| role.is_lock() && *role != KeyRole::FAIR_LOCK)?;
+        let ttl = item.record.role.filter(|it| !it.is_queue() && *it != KeyRole::FAIR_LOCK)?;
         let size = item.key.len() + item.record.value.flat_bytes().len();
         Some(Self { ttl, size, used_bytes: item.used_bytes() })
     }
@@ -85,6 +83,15 @@ impl Histogram {
         self.0.iter().take(class + 1).sum()
     }
 
+    /// Returns the bytes of the lowest classes that fit in `share` together.
+    fn lowest_within(&self, share: u64) -> u64 {
+        let sums = self.0.iter().scan(0, |sum, bytes| {
+            *sum += bytes;
+            Some(*sum)
+        });
+        sums.take_while(|sum| *sum <= share).last().unwrap_or(0)
+    }
+
     /// Returns the total bytes in all classes whose byte count is at most that of `class`.
     fn as_rare_as(&self, class: usize) -> u64 {
         let class_bytes = self.0.get(class).copied().unwrap_or(0);
@@ -127,9 +134,23 @@ impl LockUsage {
     /// the locks, shorter-lived, or both. The locks lose their protection only if those entries
     /// also have the same TTL as the locks.
     pub(crate) fn protects(&self, lock: LockLike, share: u64) -> bool {
-        let (by_ttl, ttl) = (&self.tokens_by_ttl, lock.ttl_class());
         self.by_size.up_to(lock.size_class()) <= share
-            || lock.is_token() && (by_ttl.up_to(ttl) <= share || by_ttl.as_rare_as(ttl) <= share)
+            || lock.is_token() && self.protects_ttl(lock.ttl_class(), share)
+    }
+
+    fn protects_ttl(&self, class: usize, share: u64) -> bool {
+        self.tokens_by_ttl.up_to(class) <= share || self.tokens_by_ttl.as_rare_as(class) <= share
+    }
+
+    /// Returns the bytes of the keys that are protected because they are the smallest.
+    pub(crate) fn protected_by_size(&self, share: u64) -> u64 {
+        self.by_size.lowest_within(share)
+    }
+
+    /// Returns the bytes of the keys that are protected because of their TTL.
+    pub(crate) fn protected_by_ttl(&self, share: u64) -> u64 {
+        let classes = self.tokens_by_ttl.0.iter().enumerate().filter(|(_, bytes)| **bytes > 0);
+        classes.filter(|(class, _)| self.protects_ttl(*class, share)).map(|(_, bytes)| bytes).sum()
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) use defrag::IndexPart;
 pub(crate) use slot_tables::slot_table_bytes;
 
 use changed_keys::ChangedKeys;
-use classes::{ClassRules, ClassUsage, EvictionClass};
+use classes::{ClassRules, ClassUsage, Stratum};
 use database::MemoryUsage;
 use defrag::Defragmenter;
 use expiry_index::ExpiryEntry;
@@ -115,9 +115,9 @@ impl Keyspace {
         self.usage.item_bytes
     }
 
-    /// Returns the keys and bytes of each class, in the order of [`EvictionClass::ALL`].
-    pub(crate) const fn class_usage(&self) -> [ClassUsage; EvictionClass::COUNT] {
-        self.usage.classes
+    /// Returns the keys and bytes of each stratum.
+    pub(crate) const fn usage_by_stratum(&self) -> &[ClassUsage; Stratum::COUNT] {
+        &self.usage.strata
     }
 
     /// Returns the memory charged for the slot tables of the databases beyond the first 16.
@@ -247,7 +247,7 @@ impl Keyspace {
         );
     }
 
-    /// Returns the class and the LRU word of a key.
+    /// Returns the stratum and the LRU word of a key.
     #[inline]
     pub(crate) fn eviction_data(&self, location: Location) -> &EvictionData {
         &self.databases[location.db].slots.at(location.slot).eviction_data()[location.position]

@@ -1,8 +1,8 @@
-//! Draws random samples from the keys of some eviction classes, without reading any item.
+//! Draws random samples from the keys of some strata, without reading any item.
 
 use alloc::vec::Vec;
 
-use super::classes::ClassSet;
+use super::classes::Strata;
 use super::key_counts::{BUCKET_SLOTS, Bucket};
 use super::slot::EvictionData;
 use super::{Keyspace, Location};
@@ -12,18 +12,18 @@ use crate::base::rng::Rng;
 /// least this many runs, because the keys of one database or hash tag are often all in use.
 const RUNS_MIN: usize = 32;
 const RUN_KEYS_MAX: usize = 32;
-/// A run continues at a random position after it has skipped this many keys of other classes.
+/// A run continues at a random position after it has skipped this many keys of other strata.
 /// Otherwise, most runs could end at the same keys.
 const SKIPPED_KEYS_MAX: usize = 256;
 
 impl Keyspace {
-    /// Visits about `count` random keys that have one of `classes`, or all of them if there are no
+    /// Visits about `count` random keys in `strata`, or all of them if there are no
     /// more. A partial sample can repeat a key. Returns the number of keys that were skipped on the
     /// way. The result depends only on the replicated state and on `rng`.
     #[inline]
     pub(crate) fn sample(
         &self,
-        classes: ClassSet,
+        strata: Strata,
         count: usize,
         rng: &mut Rng,
         mut visit: impl FnMut(Location, &EvictionData),
@@ -31,7 +31,7 @@ impl Keyspace {
         let (mut first_ranks, mut total, mut skipped) = (Vec::new(), 0, 0);
         for (db, database) in self.databases.numbered().filter(|(_, it)| it.keys > 0) {
             first_ranks.push((total, db));
-            total += database.counts.total(classes);
+            total += database.counts.total(strata);
         }
         let (run_keys, runs, start) = if total <= count {
             (total, 1, 0)
@@ -44,24 +44,24 @@ impl Keyspace {
             while visited < run_keys {
                 let rank = (start + run * total / runs + visited) % total;
                 let (first, db) = first_ranks[first_ranks.partition_point(|it| it.0 <= rank) - 1];
-                let bucket = self.databases[db].counts.find(classes, rank - first);
+                let bucket = self.databases[db].counts.find(strata, rank - first);
                 let bucket = bucket.expect("the rank is below the number of keys");
                 let keys = (bucket.keys - bucket.rank).min(run_keys - visited);
-                skipped += self.visit_bucket(db, bucket, classes, keys, rng, &mut visit);
+                skipped += self.visit_bucket(db, bucket, strata, keys, rng, &mut visit);
                 visited += keys;
             }
         }
         skipped
     }
 
-    /// Visits `count` keys of a bucket, and returns the number of keys of other classes between them.
+    /// Visits `count` keys of a bucket, and returns the number of keys of other strata between them.
     /// A hash tag can put all keys into one bucket, so the position of the first is only estimated.
     #[inline]
     fn visit_bucket(
         &self,
         db: usize,
         bucket: Bucket,
-        classes: ClassSet,
+        strata: Strata,
         mut count: usize,
         rng: &mut Rng,
         visit: &mut impl FnMut(Location, &EvictionData),
@@ -79,7 +79,7 @@ impl Keyspace {
             }
             let keys = items.eviction_data().iter().enumerate().skip(core::mem::take(&mut start));
             for (position, data) in keys {
-                if !classes[data.class() as usize] {
+                if !strata.contains(data.stratum()) {
                     skipped += 1;
                     if is_partial && skipped % SKIPPED_KEYS_MAX == 0 {
                         start = rng.below(all_keys as u64) as usize;

@@ -1,7 +1,7 @@
 //! Evicts keys, and rejects requests when memory is full. `state/eviction` decides which keys may
 //! be evicted.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::calls::{calls_of, reject_if_any};
@@ -22,7 +22,7 @@ use crate::keyspace::prefetch::PrefetchIntent;
 use crate::spec::Flags;
 use crate::state::State;
 use crate::state::eviction::{
-    Chooser, EvictionOrder, Victim, VictimSearch, confirm_victim, evict_key,
+    Chooser, EvictionOrder, Surveys, Victim, Wanted, confirm_victim, evict_key, find_victims,
 };
 use crate::state::local::lru::lru_word;
 use crate::state::pubsub::Subscriber;
@@ -51,13 +51,16 @@ impl StateMachine {
         seed: u64,
     ) -> Vec<Victim> {
         self.state.local.lru.set_time(clock.0);
-        VictimSearch::run(&self.state, Chooser::Leader, bytes, count, seed)
+        let (mut surveys, wanted) =
+            (self.state.local.surveys.borrow_mut(), Wanted { bytes, victims_max: count });
+        surveys.expire(clock);
+        find_victims(&self.state, Chooser::Leader, &mut surveys, wanted, seed)
     }
 
-    /// Returns the database and the name of the first 100 collections that have lost their protection
-    /// and were evicted since the last call. Long names are truncated.
-    pub fn take_evicted_collections(&mut self) -> Vec<(usize, Vec<u8>)> {
-        self.state.local.take_evicted_collections()
+    /// Returns the prefixes of the keys without a TTL that were evicted since the last call. The empty
+    /// prefix stands for the keys that share none with many others.
+    pub fn take_evicted_prefixes(&mut self) -> BTreeSet<Vec<u8>> {
+        core::mem::take(&mut self.state.local.evicted_names).into_prefixes(&self.state.keyspace)
     }
 
     /// Sets whether local reads are recorded for reporting. This is needed when another node
@@ -193,12 +196,12 @@ fn evict_bytes(
     let (mut keys_left, mut freed) = (evicted_keys_max(state), 0);
     let calls = body.into_iter().flat_map(calls_of);
     let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
-    let chooser = Chooser::AllReplicas { spared: &spared };
+    let (chooser, mut surveys) = (Chooser::AllReplicas { spared: &spared }, Surveys::default());
     let mut rng = Rng::seeded(state.stamp.seed ^ state.revision);
     let (start, work_max) = (state.work().mark(), keys_left / EVICTED_KEYS_MAX * EXCESS_MAX);
     while freed < target && keys_left > 0 && state.work().is_below(start, work_max) {
-        let victims =
-            VictimSearch::run(state, chooser, target - freed, FALLBACK_VICTIMS_MAX, rng.next());
+        let wanted = Wanted { bytes: target - freed, victims_max: FALLBACK_VICTIMS_MAX };
+        let victims = find_victims(state, chooser, &mut surveys, wanted, rng.next());
         if victims.is_empty() {
             break;
         }

@@ -1,6 +1,7 @@
 //! The statistics of this replica, and the switches for its optional reports.
 
 use super::StateMachine;
+use crate::state::eviction::EvictedNames;
 use crate::state::local::stats::{LookupCounts, Statistics};
 use crate::state::tables::TableId;
 use crate::state::tables::feeds::holds_data;
@@ -105,7 +106,7 @@ impl StateMachine {
         let cancelled_requests = self.state.local.counters.cancelled_requests;
         self.reset_statistics();
         self.state.local.counters.cancelled_requests = cancelled_requests;
-        drop(self.state.local.take_evicted_collections());
+        self.state.local.evicted_names = EvictedNames::default();
     }
 
     /// Sets whether script reports include each call, for MONITOR. Restoring a snapshot resets this

@@ -6,9 +6,10 @@ use super::{Txn, View};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::Result;
 use crate::base::key_hash::slot_of;
+use crate::level_1;
 use crate::state::tables::feeds::{Feed, all_feeds, define_feed, delete_feed};
 use crate::state::tables::jobs::{PendingJob, add_pending_job, jobs_of, pending_job, pending_jobs};
-use crate::state::tables::queue_names::add_queue_name;
+use crate::state::tables::queue_names::{NAMES_MAX, add_queue_name, is_new_queue_name};
 use crate::state::tables::queue_rules::{
     QueueRule, all_queue_rules, delete_queue_rule, put_queue_rule, queue_rule,
 };
@@ -19,13 +20,18 @@ use crate::types::value::KeyRole;
 
 /// A blocking pop is matched against the queue rules by at most this many of its keys.
 const MATCHED_KEYS_MAX: usize = 1024;
-/// A blocking pop marks at most this many of its keys as queues.
-const RECORDED_KEYS_MAX: usize = 256;
 
 impl<'a> View<'a> {
     /// Returns the queue rules of all databases.
     pub(crate) fn queue_rules(&self) -> impl Iterator<Item = QueueRule<'a>> + use<'a> {
         all_queue_rules(self.state)
+    }
+
+    /// Returns whether [`Txn::record_empty_queue`] would record `key` without forgetting another name.
+    pub(crate) fn is_unknown_queue(&self, key: &[u8]) -> bool {
+        !level_1::evicts_by_use(self.state.level)
+            && self.state.tables.get(TableId::QueueNames).len() < NAMES_MAX
+            && is_new_queue_name(self.state, key)
     }
 
     /// Returns the feeds of all databases.
@@ -55,11 +61,21 @@ impl Txn<'_> {
     /// Records for eviction that a blocking pop or a move between lists has named `keys`. Only workers
     /// use those commands, whereas a plain pop may just limit the length of a history.
     pub(crate) fn record_queues<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        for key in keys.into_iter().take(RECORDED_KEYS_MAX) {
+        let is_level_1 = level_1::evicts_by_use(self.state.level);
+        let count = if is_level_1 { level_1::RECORDED_QUEUES_MAX } else { usize::MAX };
+        for (number, key) in keys.into_iter().take(count).enumerate() {
             self.add_role(key, KeyRole::QUEUE);
-            if !is_injected(Canary::PopsNotRecorded) {
+            // Further names would only replace the first ones.
+            if number < NAMES_MAX && !is_injected(Canary::PopsNotRecorded) {
                 add_queue_name(self.state, key);
             }
+        }
+    }
+
+    /// Records for eviction that a move between lists has found `key` empty.
+    pub(crate) fn record_empty_queue(&mut self, key: &[u8]) {
+        if !level_1::evicts_by_use(self.state.level) {
+            self.record_queues([key]);
         }
     }
 

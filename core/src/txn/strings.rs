@@ -5,6 +5,7 @@ use crate::base::budget::{Budget, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::stamp::{NEVER, UnixMillis};
+use crate::level_1;
 use crate::state::departures::next_lock_waiter;
 use crate::types::value::{KeyRole, Value};
 
@@ -34,18 +35,25 @@ impl Txn<'_> {
         self.state.set_string(self.db, key, value, (expires_at, None));
     }
 
-    /// Stores a string as a lock that is held until `until`. A time at or before now deletes the
-    /// key.
-    pub fn set_lock(&mut self, key: &[u8], value: &[u8], until: UnixMillis) {
+    /// Stores a string that is created with `NX`, and may therefore be a lock.
+    pub fn set_lock(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
+        let (expires_at, role) = match expiry {
+            Expiry::At(until) => {
+                (until.0.min(NEVER - 1), KeyRole::lock(until.0.saturating_sub(self.now.0)))
+            }
+            _ if level_1::evicts_by_use(self.state.level) => {
+                return self.set_string(key, value, expiry);
+            }
+            _ => (NEVER, Some(KeyRole::UNTIMED)),
+        };
         if !self.state.budget().try_reserve(KEY_BYTES + key.len() + value.len()) {
             return;
         }
         self.notify_new(key);
-        if until <= self.now {
+        if expires_at <= self.now.0 {
             self.remove(key);
         } else {
-            let ttl = KeyRole::lock(until.0 - self.now.0);
-            self.state.set_string(self.db, key, value, (until.0.min(NEVER - 1), ttl));
+            self.state.set_string(self.db, key, value, (expires_at, role));
         }
     }
 

@@ -63,7 +63,7 @@ macro_rules! value_types {
         }
 
         /// The type of a value.
-        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum TypeName {
             /// A string, which may be used as a number, a bitmap or a HyperLogLog.
             String,
@@ -603,24 +603,31 @@ impl KeyRole {
     pub(crate) const POPPED: Self = Self(NonZeroU8::MIN.saturating_add(log_class(u64::MAX)));
     /// A list or sorted set that a worker has used, with a blocking pop or a move between lists.
     pub(crate) const QUEUE: Self = Self(Self::POPPED.0.saturating_add(1));
+    /// A string that was created with `NX`, and becomes lock-like when it gets a TTL.
+    pub(crate) const UNTIMED: Self = Self(Self::QUEUE.0.saturating_add(1));
     /// A lock that BSETNX has granted.
     pub(crate) const FAIR_LOCK: Self = Self(NonZeroU8::MAX);
 
-    /// Returns the role of a string that one command has created with `NX` and a TTL of `ttl_ms`, or
+    /// Returns the role of a string that was created with `NX`, and got a TTL of `ttl_ms`, or
     /// `None` for 0. It records the class of that TTL. The remaining TTL would not tell locks from
     /// cache entries, because it eventually becomes short for every key.
     pub(crate) fn lock(ttl_ms: u64) -> Option<Self> {
         Self::from_byte(log_class(ttl_ms))
     }
 
+    /// Returns whether this is the role of a collection.
+    pub(crate) const fn is_queue(self) -> bool {
+        matches!(self, Self::POPPED | Self::QUEUE)
+    }
+
     /// Returns whether this is the role of a lock-like key or a BSETNX lock.
     pub(crate) const fn is_lock(self) -> bool {
-        !matches!(self, Self::POPPED | Self::QUEUE)
+        !self.is_queue() && !matches!(self, Self::UNTIMED)
     }
 
     /// Returns whether a key of this type can have the role.
     pub(crate) fn suits(self, type_name: TypeName) -> bool {
-        if self.is_lock() { type_name == TypeName::String } else { type_name.is_queue() }
+        if self.is_queue() { type_name.is_queue() } else { type_name == TypeName::String }
     }
 
     /// The inverse of [`Self::byte`]. Returns `None` for 0.

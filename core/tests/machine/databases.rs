@@ -70,7 +70,7 @@ fn keys_of_high_databases_are_removed() {
     query_in(&mut world, 256, "SET k v PX 10");
     query_in(&mut world, 1000, "HSET h f v");
     query_in(&mut world, 1000, "HPEXPIRE h 10 FIELDS 1 f");
-    query_in(&mut world, 65_534, "SET k v");
+    query_in(&mut world, 65_534, "SET k v EX 3600");
     assert_eq!(in_use(&world), [256, 1000, 65_534]);
     world.now += 10;
     world.query("CONFIG SET maxmemory-policy allkeys-random");

@@ -19,13 +19,13 @@ const POLICIES: [&str; 7] = [
 ];
 const LIMIT: u64 = 60_000;
 
-fn cache(policy: &str) -> World {
+pub fn cache(policy: &str) -> World {
     configured_world(&format!("maxmemory {LIMIT} maxmemory-policy {policy}"))
 }
 
 /// Runs the `;`-separated commands `count` times, replacing `#` with the iteration number, and
 /// evicts as a leader would. Asserts that no command fails.
-fn flood(world: &mut World, count: usize, lines: &str) {
+pub fn flood(world: &mut World, count: usize, lines: &str) {
     for first in (0..count).step_by(20) {
         let lines = (first..count.min(first + 20)).map(|it| lines.replace('#', &it.to_string()));
         let commands: Vec<Argv> =
@@ -41,7 +41,7 @@ fn flood(world: &mut World, count: usize, lines: &str) {
     }
 }
 
-fn count_existing(world: &World, prefix: &str, count: usize) -> usize {
+pub fn count_existing(world: &World, prefix: &str, count: usize) -> usize {
     (0..count).filter(|number| world.read(&format!("EXISTS {prefix}:{number}")) == ":1").count()
 }
 
@@ -94,7 +94,7 @@ fn busy_keys_outlast_a_flood() {
 }
 
 /// A lock stays protected when its holder sets the same token again with a TTL. Setting a different
-/// value, or no TTL, makes it an ordinary key.
+/// value makes it an ordinary key.
 #[test]
 fn a_lock_that_is_extended_with_set_stays() {
     for (options, left) in [
@@ -103,7 +103,6 @@ fn a_lock_that_is_extended_with_set_stays() {
         ("token IFEQ token PX 90000", 1),
         ("token KEEPTTL", 1),
         ("other PX 90000", 0),
-        ("token", 0),
     ] {
         let mut world = cache("allkeys-lru");
         flood(&mut world, 1, &format!("SET lock:0 token NX EX 60;SET lock:0 {options}"));
@@ -161,8 +160,7 @@ fn histories_are_evicted_and_queues_stay() {
             assert!(world.machine.statistics().evicted_collections > 500);
             assert_eq!(count_existing(&world, "kept", 13), 13, "{policy}, {history}");
             assert_eq!([world.read("LLEN busy"), world.read("LLEN mail:dead")], [":75", ":1"]);
-            let popped = if history.contains("LPOP") { 0 } else { 2 };
-            assert_eq!(count_existing(&world, "popped", 2), popped, "{policy}, {history}");
+            assert_eq!(count_existing(&world, "popped", 2), 2, "{policy}, {history}");
         }
     }
 }
@@ -184,11 +182,11 @@ fn collections_keep_their_share_of_the_memory() {
         [("RPUSH chat:# %", LIMIT / 4), ("RPUSH chat:# old %;LPOP chat:#", LIMIT / 2)]
     {
         let mut world = cache("allkeys-lru");
-        flood(&mut world, 1, "SET session:0 1");
+        flood(&mut world, 1, "SET session:0 1 EX 3600");
         flood(&mut world, 600, &histories(&format!("{history};GET session:0")));
         assert_eq!(count_existing(&world, "session", 1), 1);
         let bytes = world.machine.used_bytes() / count_existing(&world, "chat", 600) as u64;
-        flood(&mut world, 1000, &histories("SET page:# %"));
+        flood(&mut world, 1000, &histories("SET page:# % EX 3600"));
         let left = count_existing(&world, "chat", 600) as u64;
         assert!(left.abs_diff(share / bytes) <= 1, "{left} of {bytes} bytes");
     }
@@ -198,7 +196,7 @@ fn collections_keep_their_share_of_the_memory() {
 fn queues_are_evicted_only_instead_of_refusing_a_write() {
     let mut world = cache("allkeys-lru");
     flood(&mut world, 250, &histories("LPUSH queue:# a %;BRPOP queue:# 1"));
-    flood(&mut world, 1000, &histories("SET page:# %"));
+    flood(&mut world, 1000, &histories("SET page:# % EX 3600"));
     assert_eq!(count_existing(&world, "queue", 250), 250);
     // This one never has a worker.
     let mut jobs = 0;
@@ -217,11 +215,12 @@ fn queues_are_evicted_only_instead_of_refusing_a_write() {
 #[test]
 fn evictable_bytes_follow_the_keys_and_the_rules() {
     let mut world = cache("allkeys-lru");
-    flood(&mut world, 100, "RPUSH list:# a b c;LPOP list:#;SET text:# 1");
+    flood(&mut world, 100, "RPUSH list:# a b c;LPOP list:#;SET text:# 1 EX 3600");
+    world.query("CONFIG SET maxmemory 12000");
     for change in [
         "BLPOP list:1 1",
         "QUEUE SET list:2*",
-        "SET list:20 text",
+        "SET list:20 text EX 3600",
         "SWAPDB 0 1",
         "SWAPDB 0 1;EXPIRE list:3 100",
         "RENAME list:4 list:200",
@@ -231,7 +230,7 @@ fn evictable_bytes_follow_the_keys_and_the_rules() {
         let before = (world.machine.candidate_bytes(), world.read("DBSIZE"));
         assert!(world.script(&format!("{change};!budget")).starts_with('-'));
         assert_eq!((world.machine.candidate_bytes(), world.read("DBSIZE")), before, "{change}");
-        flood(&mut world, 1, change);
+        world.run(0, &change.split(';').map(split_args).collect::<Vec<_>>());
         let after = world.machine.candidate_bytes();
         assert!(
             after != before.0 && after == world.restored(100).machine.candidate_bytes(),
@@ -282,15 +281,89 @@ fn stream_with_blocked_reader_is_evicted_last() {
     flood(&mut world, 1, "XGROUP CREATE jobs workers $ MKSTREAM;EXPIRE jobs 3600");
     let blocked = world.run_as(9, "XREADGROUP GROUP workers one BLOCK 0 STREAMS jobs >").blocked;
     assert_eq!(blocked.len(), 1);
-    flood(&mut world, 120, &format!("SET page:# {:0>1000}", 1));
+    flood(&mut world, 120, &format!("SET page:# {:0>1000} EX 3600", 1));
     assert_eq!(world.read("EXISTS jobs"), ":1");
-    world.query("CONFIG SET maxmemory 1000");
+    world.query("CONFIG SET maxmemory 100");
     while let [victim] = &choose_victims(&world, 1, 1, world.sequence)[..] {
         let served = world.control(&Control::evict(std::slice::from_ref(victim))).served;
         assert_eq!(served.len(), usize::from(victim.key == b"jobs"));
         assert_eq!(victim.key == b"jobs", world.machine.key_count(0) == 0);
     }
     assert_eq!(world.machine.key_count(0), 0);
+}
+
+/// Real locks beside equal keys that are over their share: those make room, and the locks stay.
+#[test]
+fn locks_over_their_share_make_room() {
+    let mut world = cache("allkeys-lru");
+    flood(&mut world, 1, &format!("RPUSH queue {}", "x".repeat(LIMIT as usize * 88 / 100)));
+    flood(&mut world, 3, "SET lock:# token NX EX 600");
+    flood(&mut world, 1000, "SET seen:# 1234567890123456789012345 NX EX 86400");
+    assert_eq!(count_existing(&world, "lock", 3), 3);
+}
+
+/// Subscriptions leave little of the limit to keys, but the share of the locks stays the same.
+#[test]
+fn share_of_the_locks_does_not_depend_on_other_data() {
+    let mut world = configured_world("maxmemory-policy allkeys-lru");
+    world.set_capacity(1_000_000);
+    flood(&mut world, 400, "SET lock:# token NX EX 600");
+    for number in 0..700 {
+        world.run_as(9, &format!("SUBSCRIBE {number:0>100}"));
+    }
+    assert!(world.machine.memory_limit() < Some(20 * world.machine.lock_like_bytes()));
+    flood(&mut world, 1000, &format!("SET page:# {:0>1000} EX 3600", 1));
+    assert_eq!(count_existing(&world, "lock", 400), 400);
+}
+
+/// The strings use none of the locks' share until they get a TTL.
+#[test]
+fn string_from_setnx_becomes_a_lock_with_its_ttl() {
+    for (create, expire) in [
+        ("SETNX lock:0 token", "EXPIRE lock:0 600"),
+        ("SET lock:0 token NX", "GETEX lock:0 EX 600"),
+        ("MSETNX lock:0 token", "SETEX lock:0 600 token"),
+        ("SET lock:0 token NX EX 9;PERSIST lock:0", "EXPIRE lock:0 600"),
+    ] {
+        let mut world = cache("allkeys-lru");
+        flood(&mut world, 1, create);
+        assert!(world.script(&format!("{expire};!budget")).starts_with("-ERR budget"));
+        let mut world = world.restored(100);
+        assert_eq!(world.machine.lock_like_bytes(), 0, "{create}");
+        for step in [expire, "EXISTS lock:0"] {
+            flood(&mut world, 200, &format!("SET page:# {:0>1000} EX 3600", 1));
+            flood(&mut world, 1, step);
+        }
+        assert_eq!(world.read("GET lock:0"), "token", "{create}");
+        assert_eq!(world.machine.lock_like_bytes(), 75, "{create}");
+    }
+}
+
+/// Job libraries hold a running job with such a key, without `NX`.
+#[test]
+fn small_key_that_expires_soon_is_left_to_expire() {
+    let mut world = cache("allkeys-lru");
+    flood(&mut world, 1, "SET lease:0 token PX 30000;SET idle:0 token PX 90000");
+    flood(&mut world, 2000, "SET page:# 1 EX 3600");
+    assert_eq!(["lease", "idle"].map(|prefix| count_existing(&world, prefix, 1)), [1, 0]);
+}
+
+/// Each queue is named like the histories, so only its use protects it.
+#[test]
+fn workers_mark_their_queues() {
+    let names: Vec<_> = (0..300).map(|number| format!("other:{number}")).collect();
+    for lines in [
+        format!("RPUSH other:0 a;RPUSH chat:0 job;BLPOP {} chat:0 1", names.join(" ")),
+        "RPUSH chat:0 a;BLPOP chat:0 1;RPUSH batch job;RENAME batch chat:0".to_owned(),
+        "RPUSH chat:0 a b;LPOP chat:0;RPUSH batch job;RENAME batch chat:0".to_owned(),
+        "RPUSH chat:0 a b;LPOP chat:0;RPUSH batch 1;SORT batch STORE chat:0".to_owned(),
+        "LMOVE chat:0 active LEFT LEFT;RPUSH chat:0 job".to_owned(),
+    ] {
+        let mut world = cache("allkeys-lru");
+        flood(&mut world, 1, &lines);
+        flood(&mut world, 1000, &histories("RPUSH chat:1# %"));
+        assert_eq!(world.read("LLEN chat:0"), ":1", "{lines}");
+    }
 }
 
 /// Keys that match a pattern are kept regardless of their type and of `evict-protect`, even when a
@@ -361,6 +434,7 @@ fn lock_like_bytes_follow_the_keys() {
         "PERSIST lock:0",
         "PEXPIRE lock:0 1",
         "RENAME lock:0 lock:1",
+        "DEL lock:0;SETNX lock:0 token;EXPIRE lock:0 1000",
         "MOVE lock:0 1",
         "DEL lock:0;SET lock:0 token NX EX 1000",
         "SWAPDB 0 1;FLUSHDB",

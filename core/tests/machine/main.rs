@@ -18,6 +18,7 @@ mod due_work;
 mod engine;
 mod events;
 mod eviction;
+mod eviction_groups;
 mod eviction_protection;
 mod eviction_room;
 mod fair_locks;

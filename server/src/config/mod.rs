@@ -97,6 +97,8 @@ pub struct Config {
     pub bind: String,
     /// Whether only local clients are accepted when no password is set.
     pub protected_mode: bool,
+    /// Whether the eviction of keys without a TTL is a health warning.
+    pub evict_warning: bool,
     /// Whether a cluster member listens only on loopback addresses while it cannot serve.
     pub refuse_when_unavailable: bool,
     /// Port for clients; 0 for none.
@@ -262,6 +264,7 @@ impl Default for Config {
         Self {
             bind: "127.0.0.1".to_owned(),
             protected_mode: true,
+            evict_warning: true,
             refuse_when_unavailable: false,
             port: 6379,
             unixsocket: String::new(),

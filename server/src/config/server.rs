@@ -524,10 +524,8 @@ pub(super) const REPLICATED: &[Directive] = &[
     directive(
         "evict-protect",
         ValueSyntax::YesNo,
-        "protect queues and locks from eviction. This covers lists, sorted sets and streams \
-         without a TTL, and strings set with NX and a TTL, each within limits \
-         (docs/eviction.md). If only protected keys remain, \
-         writes are rejected",
+        "protect keys without a TTL, queues and locks from eviction, each within limits \
+         (docs/eviction.md). If only protected keys remain, writes are rejected",
         Effect::Replicated,
     ),
     directive(
@@ -536,6 +534,12 @@ pub(super) const REPLICATED: &[Directive] = &[
         "glob patterns for keys that are never evicted. They apply regardless of the key's type \
          and of `evict-protect`. A new value replaces the whole list",
         Effect::Replicated,
+    ),
+    directive(
+        "evict-warning",
+        ValueSyntax::YesNo,
+        "warn in the log and the status of this node while keys without a TTL are being evicted",
+        Effect::Runtime(YesNo(|c| &c.evict_warning, |c| &mut c.evict_warning)),
     ),
     directive(
         "lfu-log-factor",

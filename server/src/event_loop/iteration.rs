@@ -120,7 +120,6 @@ impl EventLoop {
     pub(super) fn settle(&mut self) {
         self.timers.wake();
         self.replica.report_applied();
-        self.evictor.log_evicted_collections(&mut self.replica, &self.front);
         self.advance_startup();
         for transaction in self.replica.take_transactions() {
             self.finish_exec(transaction);

@@ -106,6 +106,7 @@ impl EventLoop {
         self.announce_status();
         self.front.evict_clients(self.replica.machine());
         self.announce_leader();
+        self.replica.update_evicted_prefixes(&self.front);
         if self.health_log.is_due(now) {
             self.health_log.record(health::problems(self.view()));
         }
@@ -117,7 +118,6 @@ impl EventLoop {
             self.resume_early_logins();
         }
         self.replica.report_reads(&self.front);
-        self.evictor.log_evicted_collections(&mut self.replica, &self.front);
         self.advance_shutdown();
     }
 

@@ -234,7 +234,7 @@ impl PastSelection {
 }
 
 fn is_lock(entry: &RdbEntry) -> bool {
-    entry.role != 0 && !entry.is_queue()
+    entry.header().is_lock()
 }
 
 /// The rule of an undo. Returns how a key is loaded, or counts it in `stats` and returns `None`.

@@ -38,6 +38,7 @@ pub(crate) fn problems(node: NodeView<'_>) -> Vec<Problem> {
     readiness_problem(node)
         .into_iter()
         .chain(warnings(node))
+        .chain(state_warnings(node))
         .chain(configuration_warnings(node))
         .chain(shard_warnings(node))
         .collect()
@@ -199,7 +200,7 @@ fn routine_step(node: NodeView<'_>) -> Option<Problem> {
 }
 
 fn warnings(node: NodeView<'_>) -> Vec<Problem> {
-    let (status, machine, progress) = (node.status(), node.machine(), node.status().progress());
+    let (status, progress) = (node.status(), node.status().progress());
     let mut found = Vec::new();
     let mut warn = |name, message: &str| found.push(Severity::Warning.problem(name, message));
     if status.disk_full() {
@@ -225,30 +226,6 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
              usually ends as keys are replaced. If it does not, restart the node or give it more memory",
         );
     }
-    // While the log is replayed, the state describes the past.
-    if node.front.lifecycle.is_serving() {
-        if machine.load_phase() == Some(LoadPhase::Interrupted) {
-            warn(
-                "load-interrupted",
-                "a restore or an import was interrupted, so data may be missing. Run it again, or \
-                 accept the data with LOAD ABORT",
-            );
-        }
-        if machine.is_full() {
-            warn(
-                "memory-full",
-                "memory is full, so writes are refused with OOM. Delete keys, allow eviction, or \
-                 raise `maxmemory` and the memory of the smallest node",
-            );
-        }
-        if machine.has_too_few_replicas() {
-            warn(
-                "too-few-replicas",
-                "writes are refused with NOREPLICAS. Start the missing nodes, or lower \
-                 `min-replicas-to-write`",
-            );
-        }
-    }
     let list = |ids: &[u64]| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(" and node ");
     if !progress.silent_peers.is_empty() {
         let peers = list(&progress.silent_peers);
@@ -266,6 +243,48 @@ fn warnings(node: NodeView<'_>) -> Vec<Problem> {
             &format!(
                 "node {peers} cannot serve clients. Run `steadfast cluster status` for the reason"
             ),
+        );
+    }
+    found
+}
+
+/// Returns the warnings about the replicated state.
+fn state_warnings(node: NodeView<'_>) -> Vec<Problem> {
+    let (machine, mut found) = (node.machine(), Vec::new());
+    // While the log is replayed, the state describes the past.
+    if !node.front.lifecycle.is_serving() {
+        return found;
+    }
+    let mut warn = |name, message: &str| found.push(Severity::Warning.problem(name, message));
+    if machine.load_phase() == Some(LoadPhase::Interrupted) {
+        warn(
+            "load-interrupted",
+            "a restore or an import was interrupted, so data may be missing. Run it again, or \
+                 accept the data with LOAD ABORT",
+        );
+    }
+    if machine.is_full() {
+        warn(
+            "memory-full",
+            "memory is full, so writes are refused with OOM. Delete keys, allow eviction, or \
+                 raise `maxmemory` and the memory of the smallest node",
+        );
+    }
+    if let Some(keys) = node.replica.evicted_prefixes().filter(|_| node.config().evict_warning) {
+        warn(
+            "evicting-without-ttl",
+            &format!(
+                "memory is full, and keys without a TTL are being evicted: {keys}. To keep them, \
+                     set `maxmemory-policy volatile-lru`, name them in `evict-protect-keys`, or add \
+                     memory. If they are cache entries, give them a TTL, or set `evict-warning no`"
+            ),
+        );
+    }
+    if machine.has_too_few_replicas() {
+        warn(
+            "too-few-replicas",
+            "writes are refused with NOREPLICAS. Start the missing nodes, or lower \
+                 `min-replicas-to-write`",
         );
     }
     found

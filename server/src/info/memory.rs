@@ -170,4 +170,5 @@ fn limit(node: NodeView<'_>, out: &mut SectionFields) {
     out.put("used_memory_spilled", spilled);
     out.put("used_memory_spilled_peak", spilled_peak);
     out.put("used_memory_lock_like", machine.lock_like_bytes());
+    out.put("used_memory_without_ttl", machine.persistent_bytes());
 }

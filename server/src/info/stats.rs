@@ -3,7 +3,7 @@
 use steadfast_core::state::local::stats::Statistics;
 use steadfast_core::state::pubsub::SubscriptionKind;
 
-use super::{InfoValue, SectionContext, SectionFields};
+use super::{InfoValue, NodeView, SectionContext, SectionFields};
 use crate::stats::Counter;
 
 pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
@@ -31,14 +31,7 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
     out.put("expired_keys", machine.expired_keys);
     out.put("expired_stale_perc", InfoValue::Float(0.0, 2)); // keys are deleted when they expire
     zeros(out, &["expired_time_cap_reached_count", "expire_cycle_cpu_milliseconds"]);
-    out.put("evicted_keys", machine.evicted_keys);
-    let refused = machine.rejected_oom + counters.get(Counter::RefusedOutOfMemory);
-    out.put("refused_out_of_memory", refused);
-    out.put("evicted_lock_like_keys", machine.evicted_lock_like_keys);
-    out.put("evicted_collections", machine.evicted_collections);
-    out.put("evicted_keys_fallback", machine.evicted_keys_fallback);
-    let refused = machine.rejected_protected + counters.get(Counter::RefusedByProtection);
-    out.put("refused_by_evict_protection", refused);
+    evictions(node, out);
     out.put("evicted_clients", counters.get(Counter::EvictedClients));
     zeros(out, &["total_eviction_exceeded_time", "current_eviction_exceeded_time"]);
 
@@ -78,6 +71,19 @@ pub(super) fn stats(SectionContext { node, .. }: SectionContext<'_>, out: &mut S
     out.put("acl_access_denied_channel", denials.count("channel"));
     state_machine_counters(&machine, out);
     out.put("scrub_rounds", counters.get(Counter::ScrubRounds));
+}
+
+fn evictions(node: NodeView<'_>, out: &mut SectionFields) {
+    let (counters, machine) = (&node.front.stats.counters, node.machine().statistics());
+    out.put("evicted_keys", machine.evicted_keys);
+    let refused = machine.rejected_oom + counters.get(Counter::RefusedOutOfMemory);
+    out.put("refused_out_of_memory", refused);
+    out.put("evicted_lock_like_keys", machine.evicted_lock_like_keys);
+    out.put("evicted_keys_without_ttl", machine.evicted_persistent_keys);
+    out.put("evicted_collections", machine.evicted_collections);
+    out.put("evicted_keys_fallback", machine.evicted_keys_fallback);
+    let refused = machine.rejected_protected + counters.get(Counter::RefusedByProtection);
+    out.put("refused_by_evict_protection", refused);
 }
 
 /// Adds the counters of the state machine that Redis does not have.

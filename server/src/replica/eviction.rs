@@ -24,8 +24,6 @@ use crate::stats::Counter;
 const VICTIMS_MAX: usize = 2048;
 /// The bytes after which one eviction ends. A snapshot in progress has to copy them.
 const VICTIM_BYTES_MAX: u64 = 4 << 20;
-/// The evicted collections of this interval share one line in the log.
-const COLLECTION_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The backoff after a search that found no evictable key.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Minimum interval between repetitions of an out-of-memory warning.
@@ -39,10 +37,6 @@ pub(crate) struct Evictor {
     last_eviction_sequence: u64,
     /// No search for victims starts before this time.
     retry_at: Duration,
-    /// `(time, count)` of the last line about evicted collections.
-    collections_logged: (Duration, u64),
-    /// The time of the last warning about evicted collections.
-    collection_warning_logged: Option<Duration>,
     /// `(time, count)` of the last warning about rejected writes.
     rejection_logged: Option<(Duration, u64)>,
     /// `(time, count)` of the last warning about evicted lock-like keys.
@@ -108,36 +102,6 @@ impl Evictor {
         }
     }
 
-    /// Logs the names of the lists, sorted sets and streams without a TTL that have been evicted.
-    pub(crate) fn log_evicted_collections(&mut self, replica: &mut Replica, front: &Frontend) {
-        let total = replica.machine.statistics().evicted_collections;
-        let (logged_at, logged) = self.collections_logged;
-        // The replay at startup repeats evictions that have been logged before.
-        let is_replay = !front.lifecycle.has_started();
-        if total == logged || front.env.now() < logged_at + COLLECTION_LOG_INTERVAL && !is_replay {
-            return;
-        }
-        let now = front.env.now();
-        self.collections_logged = (now, total);
-        let names = replica.machine.take_evicted_collections().into_iter();
-        let names: Vec<_> =
-            names.map(|(db, key)| format!("\"{}\" (db {db})", key.escape_ascii())).collect();
-        if is_replay || names.is_empty() {
-            return;
-        }
-        if self.collection_warning_logged.is_none_or(|at| now >= at + WARNING_INTERVAL) {
-            self.collection_warning_logged = Some(now);
-            tracing::warn!(
-                "there are too many lists, sorted sets and streams without a TTL to protect them all, so \
-                 the least recently used are being evicted. This is harmless if they are cache entries, \
-                 such as chat histories. If one can hold jobs, add it to `evict-protect-keys`"
-            );
-        }
-        let others = total.saturating_sub(logged + names.len() as u64);
-        let others = if others > 0 { format!(", and {others} more") } else { String::new() };
-        tracing::info!("evicted collections without a TTL: {}{others}", names.join(", "));
-    }
-
     /// Counts a command that is rejected locally because memory is full, and returns the error
     /// reply. The state machine would reject it too.
     pub(crate) fn reject_out_of_memory(
@@ -180,8 +144,8 @@ impl Evictor {
             self.protection_logged = Some(now);
             tracing::warn!(
                 "memory is full: {} of {limit} bytes are used, and only protected keys are left. \
-                 `evict-protect` covers locks, and a limited number of lists, sorted sets and streams \
-                 without a TTL. `evict-protect-keys`, QUEUE and FEED cover the keys that they name. Writes \
+                 `evict-protect` covers locks, queues, and other keys without a TTL up to a quarter of \
+                 the limit. `evict-protect-keys`, QUEUE and FEED cover the keys that they name. Writes \
                  that need more memory are refused with OOM. Delete keys, give \
                  them a TTL, change those settings, or {}",
                 replica.machine.used_bytes(),

@@ -19,6 +19,7 @@ mod cancellations;
 mod capacity;
 mod divergence;
 mod early_messages;
+mod evicted_prefixes;
 mod eviction;
 mod loading;
 mod proposals;
@@ -64,6 +65,7 @@ pub(crate) use writes::RefusedRequest;
 
 use blocked::BlockedRequests;
 use early_messages::EarlyMessages;
+use evicted_prefixes::EvictedPrefixes;
 use publish::WaitingPublishes;
 use reads::PendingReads;
 use snapshot::Snapshots;
@@ -94,6 +96,7 @@ pub(crate) struct Replica {
     proposals: Proposals<ReplyTo>,
     /// The sequence number of the last `Control::MakeRoom`.
     room_sequence: u64,
+    evicted_prefixes: EvictedPrefixes,
     awaited: AwaitedReplies,
     progress: StallTracker,
     reads: PendingReads,
@@ -131,6 +134,7 @@ impl Replica {
             raft,
             proposals: Proposals::new(),
             room_sequence: 0,
+            evicted_prefixes: EvictedPrefixes::default(),
             awaited: AwaitedReplies::new(),
             progress: StallTracker::default(),
             reads: PendingReads::new(),

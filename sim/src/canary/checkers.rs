@@ -268,8 +268,8 @@ pub const CHECKERS: &[CheckerSpec] = &[
     ),
     checker(
         "eviction",
-        "In `large-requests`, no write gets `OOM`, and no backlog is evicted. Without faults, hot \
-         keys stay, and the leader chooses every key to evict.",
+        "In `large-requests`, no write gets `OOM`, and no backlog or ledger is evicted. Without \
+         faults, hot keys stay, and the leader chooses every key to evict.",
     ),
     checker(
         "start-values",

@@ -89,6 +89,8 @@ pub const ALL: &[CanarySpec] = &[
     memory::LOCKS_EVICTED,
     memory::PROTECTED_KEYS_EVICTED,
     memory::EXPIRING_LISTS_KEPT,
+    memory::PERSISTENT_KEYS_EVICTED,
+    memory::GROUPS_IGNORED,
     memory::EVICTION_IGNORES_READS,
     memory::POPS_NOT_RECORDED,
     memory::ROOM_IGNORED,

@@ -31,6 +31,25 @@ pub(super) const EXPIRING_LISTS_KEPT: CanarySpec = CanarySpec::new(
 )
 .found_in("full-cache", 20);
 
+/// Balances disappear from a full cache.
+pub(super) const PERSISTENT_KEYS_EVICTED: CanarySpec = CanarySpec::new(
+    "persistent-keys-evicted",
+    InjectedBug::Product(Canary::PersistentKeysEvicted),
+    "a key without a TTL is evicted although such keys use less than a quarter of the limit",
+    &["replies", "stale-read", "final-state"],
+)
+.found_in("full-cache", 20);
+
+/// Balances disappear from a cache whose entries have no TTL.
+pub(super) const GROUPS_IGNORED: CanarySpec = CanarySpec::new(
+    "groups-ignored",
+    InjectedBug::Product(Canary::GroupsIgnored),
+    "a key without a TTL is evicted although another group fills the memory",
+    &["eviction"],
+)
+.found_in("large-requests", 10)
+.alone();
+
 /// Sessions that are in use disappear.
 pub(super) const EVICTION_IGNORES_READS: CanarySpec = CanarySpec::new(
     "eviction-ignores-reads",

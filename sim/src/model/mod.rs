@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::{self, BatchPart, Op, RequestBody, UnblockMode};
-use steadfast_core::machine::control::{Control, KeyList};
+use steadfast_core::machine::control::Control;
 use steadfast_core::shard::SlotSet;
 
 use reference::Reference;
@@ -22,6 +22,7 @@ mod blocking;
 mod channels;
 mod command;
 mod departures;
+mod eviction;
 mod fair_locks;
 mod feeds;
 pub mod fields;
@@ -149,6 +150,7 @@ pub struct Model {
     /// Blocked requests, in arrival order.
     waiters: Vec<blocking::Waiter>,
     departures: departures::Departures,
+    eviction: eviction::EvictionRules,
     /// The last request of each `ONCE` session.
     sessions: once::Sessions,
     queues: reliable_queues::ReliableQueues,
@@ -220,7 +222,9 @@ impl Model {
                         self.set_unreachable(node, incarnation, is_unreachable, &mut executed);
                     }
                     Op::Skip { after } => self.skip_after = Some(after),
-                    Op::Bootstrap { .. } | Op::Tick | Op::Level(_) | Op::Cancel(_) => {}
+                    Op::Bootstrap { settings, .. } => self.eviction.bootstrap(settings),
+                    Op::Level(level) => self.eviction.level = level,
+                    Op::Tick | Op::Cancel(_) => {}
                 }
             }
         }
@@ -425,23 +429,6 @@ impl Model {
         self.record_reply(session, &reply);
         request.reply = Some(reply);
         executed.push(request);
-    }
-
-    /// Evicts each key that has not changed since the given revision. Protected keys and queues
-    /// without a TTL are kept.
-    fn evict(&mut self, victims: &KeyList) {
-        for (key, revision) in victims.keys() {
-            let is_persistent = self.items.get(key).is_some_and(|item| item.deadline.is_none());
-            let is_queue = key.starts_with(lists::PREFIX) && is_persistent;
-            let is_protected = is_queue || key.starts_with(PROTECTED_PREFIX);
-            let fields = fields::FIELDS.map(|field| fields::item_key(key, field));
-            // The expiry of a field changes its hash.
-            let has_changed = self.has_changed_since(key, revision)
-                || !self.changes(&fields, self.index_of(revision), u64::MAX).is_empty();
-            if !is_protected && !has_changed {
-                self.delete(key);
-            }
-        }
     }
 
     fn request(&mut self, body: &RequestBody<'_>, calls: &[Argv]) -> Value {

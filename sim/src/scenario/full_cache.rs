@@ -1,6 +1,6 @@
 //! Swarm faults in a cache that is flooded with lock-like entries and expiring lists. No write may
-//! be rejected for lack of memory. The lock, the queue and the keys in `evict-protect-keys` must
-//! not be evicted.
+//! be rejected for lack of memory. The lock, the queue, the balances and the keys in
+//! `evict-protect-keys` must not be evicted.
 
 use super::swarm;
 use crate::plan::{Plan, WorkloadKind};

@@ -1,5 +1,5 @@
 //! A cache that is always full. Clients write entries with `NX` and a TTL, lists with a TTL, and
-//! keys that must never be evicted. The model never returns `OOM` and never evicts a protected key,
+//! keys that must never be evicted, such as balances without a TTL. The model never returns `OOM` and never evicts a protected key,
 //! so both a rejected write and a lost protected key are violations.
 
 use super::WorkloadClient;
@@ -81,7 +81,10 @@ pub(super) async fn use_cache(client: &mut WorkloadClient) {
     value.resize(client.rng.between(70, 600) as usize, b'x');
     let number = client.rng.below(2).to_string();
     let protected = [PROTECTED_PREFIX, number.as_bytes()].concat();
-    let request = match client.rng.below(20) {
+    let balance = format!("balance:{number}").into_bytes();
+    let request = match client.rng.below(22) {
+        20 => Request::command([b"SET", &balance, &token]),
+        21 => Request::command([b"EXISTS", &balance]),
         0 => Request::command([b"SET", &protected, &token, b"PX", b"600000"]),
         1 => Request::command([b"EXISTS", &protected]),
         2 => return keep_backlog(client, &token).await,

@@ -609,7 +609,10 @@ pub(super) fn move_one(
     to: &[u8],
     to_end: ListEnd,
 ) -> Result<Option<Vec<u8>>> {
-    let Some(list) = tx.get::<List>(from)? else { return Ok(None) };
+    let Some(list) = tx.get::<List>(from)? else {
+        tx.record_empty_queue(from);
+        return Ok(None);
+    };
     let rank = if from_end == ListEnd::Left { 0 } else { list.len() - 1 };
     tx.view().budget().reserve_each(3, list.get(rank).map_or(0, <[u8]>::len))?;
     let element = list.get(rank).map(<[u8]>::to_vec);

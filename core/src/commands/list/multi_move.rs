@@ -121,7 +121,10 @@ impl<'a> ListMove<'a> {
     /// `None` if the source has too few elements.
     fn run(&self, tx: &mut Txn<'_>, amount: &MoveCount) -> Result<Option<Reply<'static>>> {
         let Self { from, to, from_end, to_end } = *self;
-        let Some(list) = tx.get::<List>(from)? else { return Ok(None) };
+        let Some(list) = tx.get::<List>(from)? else {
+            tx.record_empty_queue(from);
+            return Ok(None);
+        };
         let length = list.len();
         if length < amount.min {
             return Ok(None);

@@ -23,12 +23,14 @@ pub(in crate::commands) fn no_member_to_pop(
     nothing_to_pop(view, args).map(|_| Reply::Array(Vec::new()))
 }
 
-/// The no-op check for RPOPLPUSH, which ignores the destination if the source does not exist.
+/// The no-op check for RPOPLPUSH, which ignores the destination if the source does not exist. The
+/// first poll is logged, so that eviction learns the name of the queue.
 pub(in crate::commands) fn nothing_to_move(
     view: &View<'_>,
     mut args: Args<'_>,
 ) -> Option<Reply<'static>> {
-    view.key_info(args.next_arg()?).is_none().then_some(Reply::Nil)
+    let key = args.next_arg()?;
+    (view.key_info(key).is_none() && !view.is_unknown_queue(key)).then_some(Reply::Nil)
 }
 
 /// The no-op check for DEL and UNLINK: replies 0 if none of the keys exists.

@@ -510,7 +510,7 @@ fn msetnx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         return Ok(Reply::Int(0));
     }
     for [key, value] in pairs {
-        set_value(tx, key, value, Expiry::Clear);
+        set_value_or_lock(tx, (key, value), Expiry::Clear, true);
     }
     Ok(Reply::Int(1))
 }
@@ -597,7 +597,7 @@ fn setnx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, value) = (args.bytes()?, args.bytes()?);
     let is_absent = tx.view().key_info(key).is_none();
     if is_absent {
-        set_value(tx, key, value, Expiry::Clear);
+        set_value_or_lock(tx, (key, value), Expiry::Clear, true);
     }
     Ok(Reply::flag(is_absent))
 }
@@ -634,15 +634,15 @@ pub(super) fn set_value(tx: &mut Txn<'_>, key: &[u8], value: &[u8], expiry: Expi
     set_value_or_lock(tx, (key, value), expiry, false);
 }
 
-/// Sets a string and emits its notifications. If the key is set with both NX (`is_new`) and an
-/// expiry, it is stored as a lock and gets a fencing token.
+/// Sets a string and emits its notifications. A key that is set with NX (`is_new`) may be a lock.
 #[inline(always)]
 // runs on every SET, and the call would cost about as much as the body
 #[allow(clippy::inline_always)]
 fn set_value_or_lock(tx: &mut Txn<'_>, (key, value): (&[u8], &[u8]), expiry: Expiry, is_new: bool) {
-    match expiry {
-        Expiry::At(until) if is_new => tx.set_lock(key, value, until),
-        _ => tx.set_string(key, value, expiry),
+    if is_new {
+        tx.set_lock(key, value, expiry);
+    } else {
+        tx.set_string(key, value, expiry);
     }
     notify_write(tx, "set", key, expiry);
 }

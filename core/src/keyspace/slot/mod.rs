@@ -25,7 +25,7 @@ use encoding::EncodedItem;
 use index::{SlotIndex, fit_capacity, release_capacity};
 
 use super::arena::{Arena, moved};
-use super::classes::EvictionClass;
+use super::classes::Stratum;
 use crate::base::budget::grow;
 use crate::base::key_hash::hash_of;
 use crate::base::prefetch::{prefetch, prefetch_prefix};
@@ -51,7 +51,7 @@ const ITEM_BYTES_PREFETCHED: usize = 112;
 pub(crate) struct EvictionData {
     /// An array of bytes needs no padding.
     lru_word: Cell<[u8; 4]>,
-    class: EvictionClass,
+    stratum: Stratum,
 }
 
 impl EvictionData {
@@ -64,8 +64,8 @@ impl EvictionData {
         self.lru_word.set(word.to_le_bytes());
     }
 
-    pub(crate) const fn class(&self) -> EvictionClass {
-        self.class
+    pub(crate) const fn stratum(&self) -> Stratum {
+        self.stratum
     }
 }
 
@@ -276,8 +276,8 @@ impl Slot {
         self.external.as_mut()?.values.pop()
     }
 
-    pub(super) fn set_class(&mut self, position: usize, class: EvictionClass) {
-        self.eviction_data[position].class = class;
+    pub(super) fn set_stratum(&mut self, position: usize, stratum: Stratum) {
+        self.eviction_data[position].stratum = stratum;
     }
 }
 

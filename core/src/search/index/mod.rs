@@ -162,6 +162,13 @@ impl Index {
             + self.contents.borrow().totals().used_bytes
     }
 
+    /// Estimates the memory of all documents but `count`, in bytes.
+    pub(crate) fn bytes_beyond(&self, count: u64) -> u64 {
+        let contents = self.contents.borrow();
+        let (documents, bytes) = (contents.totals().documents, contents.totals().used_bytes);
+        bytes.checked_div(documents).map_or(0, |average| average * documents.saturating_sub(count))
+    }
+
     /// Estimates the memory that removing a key would free, in bytes. This includes a share of the
     /// dictionary, because finding the words that only this key has would be slow.
     pub(super) fn bytes_of(&self, key: &[u8]) -> u64 {

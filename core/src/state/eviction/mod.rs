@@ -3,24 +3,33 @@
 //! The leader chooses victims from its local usage data (`state/local/lru.rs`) and writes them to
 //! the log. Every replica then removes the same keys, skipping any that were modified or became
 //! protected in the meantime. `keyspace/classes.rs` sorts the keys into classes, and `protection.rs`
-//! decides which of those may be evicted.
+//! decides which of those may be evicted. Of the keys without a TTL, only one group at a time loses
+//! keys (`survey.rs`, `groups.rs`).
 //!
 //! The leader evicts until the data is within its limit, and until the *room* is free that gateways
 //! and backfills have asked for.
 
+mod groups;
+mod level_1;
 mod patterns;
 mod protection;
+mod report;
+mod search;
+mod survey;
 mod victims;
 
 pub(crate) use patterns::KeyPatterns;
 pub(super) use protection::class_rules;
-pub(crate) use victims::{Chooser, VictimSearch};
+pub(crate) use report::EvictedNames;
+pub(crate) use search::{Chooser, Wanted};
+pub(crate) use survey::Surveys;
+pub(crate) use victims::find_victims;
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-use protection::{Protection, ProtectionLimits};
+use protection::{Pool, Protection, ProtectionLimits};
 
 use super::notify::{EventClass, notify};
 use super::settings::InvalidSettingValue;
@@ -166,7 +175,7 @@ impl Replicated {
         // A limit that is too small for a single key counts as exceeded even when there are no
         // keys. Applications use `maxmemory 1` to test their OOM handling.
         let excess = self.used_bytes().saturating_sub(limit);
-        let ordinary = self.keyspace.class_usage()[EvictionClass::Ordinary as usize].bytes;
+        let ordinary = self.keyspace.usage_by_stratum()[EvictionClass::Ordinary as usize].bytes;
         self.configured_limit() < Some(KEY_OVERHEAD_BYTES)
             || excess > 0
                 && (!self.evicts() || excess > ordinary && excess > self.candidate_bytes())
@@ -204,21 +213,10 @@ impl Replicated {
         if !self.evicts() {
             return 0;
         }
-        let limits = ProtectionLimits::of(self);
-        let bytes: u64 = EvictionClass::ALL.map(|class| limits.evictable_bytes(class)).iter().sum();
+        let bytes = ProtectionLimits::of(self).evictable_bytes(self.keyspace.locks());
         // Indexes and slot tables are not counted by class, so they are assumed to shrink with the keys.
         let scaled = u128::from(bytes) * u128::from(self.charged_bytes());
         (scaled / u128::from(self.keyspace.used_bytes().max(1))) as u64
-    }
-
-    /// Returns the limit of which locks and collections get their shares. Slot tables are not
-    /// subtracted from the capacity here, because they can use nearly all of it, which would leave no
-    /// lock protected.
-    fn limit_for_shares(&self) -> u64 {
-        let maxmemory = Some(self.settings().maxmemory()).filter(|limit| *limit > 0);
-        let capacity =
-            self.gateways.min_capacity().map(|bytes| bytes.saturating_sub(self.metadata_bytes()));
-        maxmemory.into_iter().chain(capacity).min().unwrap_or(u64::MAX)
     }
 
     /// Returns how far the data may exceed [`Self::memory_limit`], in bytes, while eviction catches
@@ -264,9 +262,14 @@ impl Replicated {
             && (!is_volatile || self.keyspace.databases().iter().any(has_ttl))
     }
 
-    /// Estimated bytes of all lock-like keys: strings that one command created with `NX` and a TTL.
+    /// Estimated bytes of all lock-like keys: strings with a TTL that were created with `NX`.
     pub fn lock_like_bytes(&self) -> u64 {
         self.keyspace.locks().bytes()
+    }
+
+    /// Estimated bytes of the keys without a TTL that count toward their quarter of the limit.
+    pub fn persistent_bytes(&self) -> u64 {
+        ProtectionLimits::of(self).bytes_of(Pool::Persistent)
     }
 
     /// Returns how many bytes of lock-like keys are protected from eviction. Returns `None` if
@@ -276,7 +279,7 @@ impl Replicated {
         let is_relevant = self.evicts() && self.settings().protects_locks_and_queues();
         self.memory_limit()
             .filter(|_| is_relevant)
-            .map(|_| locks::share_of(self.limit_for_shares()))
+            .map(|_| locks::share_of(ProtectionLimits::of(self).limit))
     }
 
     /// Returns whether the policy evicts keys when memory is full.
@@ -327,13 +330,19 @@ fn eviction_gain(state: &Replicated, location: Location) -> u64 {
 
 /// Removes a key and counts it as evicted.
 pub(crate) fn evict_key(state: &mut State, location: Location, key: &[u8]) {
-    let class = state.keyspace.eviction_data(location).class();
-    if matches!(class, EvictionClass::Lock | EvictionClass::LargeLock) {
-        coverage::reached(Mark::LockLikeEvicted);
-        state.local.counters.evicted_lock_like_keys += 1;
-    } else if class.is_collection() {
-        coverage::reached(Mark::CollectionEvicted);
-        state.local.record_evicted_collection(location.db, key);
+    let stratum = state.keyspace.eviction_data(location).stratum();
+    match stratum.class() {
+        EvictionClass::Ordinary | EvictionClass::Protected => {}
+        EvictionClass::Lock | EvictionClass::LargeLock => {
+            coverage::reached(Mark::LockLikeEvicted);
+            state.local.counters.evicted_lock_like_keys += 1;
+        }
+        class => {
+            coverage::reached(Mark::PersistentKeyEvicted);
+            state.local.counters.evicted_persistent_keys += 1;
+            state.local.counters.evicted_collections += u64::from(class.is_collection());
+            state.local.evicted_names.record(stratum, key);
+        }
     }
     state.local.counters.evicted_keys += 1;
     state.charge_due_item(NAME_COPIES * key.len());
@@ -350,7 +359,8 @@ pub(crate) fn confirm_victim(
     revision: u64,
 ) -> Option<Location> {
     let (location, item) = state.keyspace.find_item(db, key)?;
-    let is_protected = state.keyspace.eviction_data(location).class() != EvictionClass::Ordinary
+    let class = state.keyspace.eviction_data(location).stratum().class();
+    let is_protected = class != EvictionClass::Ordinary
         && ProtectionLimits::of(state).of_key(state, location) == Protection::Protected;
     let has_changed =
         item.record.modified_revision != revision && !is_injected(Canary::ModifiedKeyEvicted);

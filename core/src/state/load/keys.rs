@@ -15,6 +15,7 @@ use crate::base::key_hash::slot_of;
 use crate::base::stamp::NEVER;
 use crate::keyspace::prefetch::PrefetchIntent;
 use crate::keyspace::{Location, STAGING_DB};
+use crate::level_1;
 use crate::rdb::RdbDecoder;
 use crate::spec::Categories;
 use crate::state::State;
@@ -173,6 +174,8 @@ impl<'a> KeyLoader<'a> {
             hash.set_now(self.state.stamp.time.0);
             hash
         });
+        let is_lock = record.is_lock()
+            || record.role == Some(KeyRole::UNTIMED) && level_1::evicts_by_use(self.state.level);
         hash.as_ref().map_or(record.value, ValueRef::External).with_value(|existing| {
             match header.mode {
                 _ if is_injected(Canary::UndoOverwrites) => Ok(None),
@@ -184,7 +187,7 @@ impl<'a> KeyLoader<'a> {
                     Err(LoadOutcome::Equal)
                 }
                 LoadMode::Replace => Ok(None),
-                LoadMode::ReplaceUnlessLock if !record.is_lock() => Ok(None),
+                LoadMode::ReplaceUnlessLock if !is_lock => Ok(None),
                 LoadMode::Compare | LoadMode::CompareOnly
                     if !compare::is_subset(value, existing, work) =>
                 {

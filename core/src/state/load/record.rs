@@ -10,6 +10,7 @@ use super::KeyUsage;
 use crate::base::budget::Budget;
 use crate::base::number::parse_int;
 use crate::state::tables::codec::{FieldReader, FieldWriter};
+use crate::types::value::KeyRole;
 
 /// What a load does if the target has another value for a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -160,6 +161,13 @@ pub struct KeyHeader<'a> {
     pub grows_right: bool,
     /// For [`LoadMode::Merge`], whether clients take jobs from this key.
     pub has_consumers: bool,
+}
+
+impl KeyHeader<'_> {
+    /// Returns whether the key is lock-like, or a `BSETNX` lock.
+    pub fn is_lock(&self) -> bool {
+        KeyRole::from_byte(self.role).is_some_and(KeyRole::is_lock)
+    }
 }
 
 /// Encodes records.

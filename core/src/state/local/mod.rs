@@ -8,8 +8,7 @@ pub(crate) mod observed_messages;
 pub mod stats;
 pub mod tracking;
 
-use alloc::vec::Vec;
-use core::cell::Cell;
+use core::cell::{Cell, RefCell};
 
 use lazy_free::LazyFree;
 use lru::Lru;
@@ -17,14 +16,11 @@ use observed_messages::ObservedMessages;
 use stats::{KeyspaceStats, Statistics};
 use tracking::AccessRecorder;
 
+use super::eviction::{EvictedNames, Surveys};
 use crate::base::stamp::UnixMillis;
 use crate::script::cache::LocalScriptCache;
 use crate::script::report::ScriptReport;
 use crate::types::hyperloglog::EstimateCache;
-
-/// The number of evicted collections whose names are kept for the log, and the bytes kept of each.
-const EVICTED_NAMES_MAX: usize = 100;
-const EVICTED_NAME_BYTES_MAX: usize = 100;
 
 /// The part of the state that is local to this node.
 #[derive(Debug, Default)]
@@ -42,8 +38,9 @@ pub(crate) struct LocalState {
     /// Recent results of PFCOUNT.
     pub(crate) estimates: EstimateCache,
     pub(crate) lazy_free: LazyFree,
-    /// The databases and names of the evicted collections that have not been logged yet.
-    evicted_collections: Vec<(usize, Vec<u8>)>,
+    pub(crate) evicted_names: EvictedNames,
+    /// The groups from which this node, as the leader, has last chosen victims.
+    pub(crate) surveys: RefCell<Surveys>,
     /// Whether the report lists the arguments of a script's calls, for MONITOR.
     records_script_calls: bool,
     /// The latest overdue deadline that the running read has seen, or 0 if there is none. A
@@ -54,19 +51,6 @@ pub(crate) struct LocalState {
 impl LocalState {
     pub(super) fn new(lru: Lru) -> Self {
         Self { lru, ..Self::default() }
-    }
-
-    /// Counts the eviction of a collection that may have held jobs, and keeps its name for the log.
-    pub(super) fn record_evicted_collection(&mut self, db: usize, key: &[u8]) {
-        self.counters.evicted_collections += 1;
-        if self.evicted_collections.len() < EVICTED_NAMES_MAX {
-            self.evicted_collections
-                .push((db, key[..key.len().min(EVICTED_NAME_BYTES_MAX)].into()));
-        }
-    }
-
-    pub(crate) fn take_evicted_collections(&mut self) -> Vec<(usize, Vec<u8>)> {
-        core::mem::take(&mut self.evicted_collections)
     }
 
     /// Sets whether [`Self::record_script_call`] records anything.

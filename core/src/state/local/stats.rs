@@ -48,7 +48,9 @@ pub struct Statistics {
     /// The number of lock-like keys that were evicted because `evict-protect` could no longer
     /// protect them.
     pub evicted_lock_like_keys: u64,
-    /// The same for lists, sorted sets and streams without a TTL.
+    /// The same for keys without a TTL.
+    pub evicted_persistent_keys: u64,
+    /// The lists, sorted sets and streams among those.
     pub evicted_collections: u64,
     /// The number of keys that were evicted while a request was applied, without regard to reads.
     pub evicted_keys_fallback: u64,

@@ -12,6 +12,7 @@ use crate::keyspace::Location;
 use crate::keyspace::locks::TOKEN_BYTES_MAX;
 use crate::keyspace::slot::Removal;
 use crate::keyspace::slot_groups::DATABASE_FREE_COST;
+use crate::level_1;
 use crate::state::Replicated;
 use crate::state::local::lazy_free;
 use crate::state::local::lru::KeyUsage;
@@ -36,12 +37,23 @@ impl State {
     /// Like [`Self::set`], but for a copy of another key's value. The copy shares the original's
     /// trees, so the cost does not depend on its size.
     pub(crate) fn put(&mut self, db: usize, key: &[u8], value: Value, expires_at: u64) {
-        let is_queue = value.type_name().is_queue() && is_queue_name(self, key);
+        let is_queue = value.type_name().is_queue();
+        let role = is_queue.then(|| self.role_of_new_collection(db, key)).flatten();
         self.mutate(|state| {
-            let (found, role) = (state.prepare_put(db, key), is_queue.then_some(KeyRole::QUEUE));
+            let found = state.prepare_put(db, key);
             let record = Record { role, ..Record::new(value, expires_at, state.revision) };
             state.put_at(db, key, found, record);
         });
+    }
+
+    /// Returns the role of a collection that is about to be stored at `key`. Workers use a name,
+    /// whichever value it has.
+    pub(super) fn role_of_new_collection(&self, db: usize, key: &[u8]) -> Option<KeyRole> {
+        if is_queue_name(self, key) {
+            return Some(KeyRole::QUEUE);
+        }
+        let (_, replaced) = self.keyspace.live(db, key, self.stamp.time.0)?;
+        replaced.record.role.filter(|it| it.is_queue() && !level_1::evicts_by_use(self.level))
     }
 
     /// Stores a key from another shard, which keeps its fencing token.
@@ -68,7 +80,7 @@ impl State {
             let modified_revision = state.revision;
             let extended = match found {
                 Ok(location) if expires_at != NEVER && role.is_none() => {
-                    extended_lock(state, location, bytes)
+                    extended_lock(state, location, bytes, expires_at)
                 }
                 _ => None,
             };
@@ -210,6 +222,7 @@ impl State {
                 expires_at: record.expires_at,
                 modified_revision: record.modified_revision,
             };
+            let role = started_lock(state, record.role, expires_at);
             state.replicated.keyspace.set_deadline(
                 location,
                 expires_at,
@@ -218,6 +231,7 @@ impl State {
             );
             state.record_write(location);
             state.pending.undo.push(undo);
+            role.into_iter().for_each(|role| state.add_role(location, role));
         });
     }
 
@@ -355,16 +369,27 @@ impl State {
 }
 
 /// Returns the fencing token and the role of the key at `location`, if setting `value` with
-/// a TTL extends a lock. A lock from SETNX is not lock-like, so any short string counts too.
+/// a TTL extends a lock. A script can take a lock without `NX`, so any short string counts too.
 #[inline]
 fn extended_lock(
     state: &Replicated,
     location: Location,
     value: &[u8],
+    expires_at: u64,
 ) -> Option<(u64, Option<KeyRole>)> {
     let record = state.keyspace.item(location).record;
     let is_extended = (record.role.is_some() || value.len() <= TOKEN_BYTES_MAX)
         && record.value.as_string() == Some(value)
         && record.is_live(state.stamp.time.0);
-    is_extended.then_some((record.fencing_token, record.role))
+    let role = || started_lock(state, record.role, expires_at).or(record.role);
+    is_extended.then(|| (record.fencing_token, role()))
+}
+
+/// Returns the new role of a key that has `role` and gets a deadline, if that makes it a lock.
+#[inline]
+fn started_lock(state: &Replicated, role: Option<KeyRole>, expires_at: u64) -> Option<KeyRole> {
+    let is_started = role == Some(KeyRole::UNTIMED)
+        && expires_at != NEVER
+        && !level_1::evicts_by_use(state.level);
+    is_started.then(|| KeyRole::lock(expires_at.saturating_sub(state.stamp.time.0))).flatten()
 }

@@ -5,9 +5,11 @@ use alloc::vec::Vec;
 
 use super::State;
 use crate::base::canary::{Canary, is_injected};
+use crate::base::cost::Work;
 use crate::base::stamp::{NEVER, Stamp, UnixMillis};
 use crate::level_1;
 use crate::shard::REVISION_BITS;
+use crate::state::eviction::class_rules;
 use crate::state::gateways::Gateways;
 use crate::state::pubsub::Subscriber;
 use crate::state::waiters::Waiters;
@@ -45,6 +47,7 @@ impl State {
     pub(crate) fn raise_level(&mut self, level: u32) {
         if level > self.level {
             self.replicated.level = level;
+            self.replicated.keyspace.set_class_rules(class_rules(self), &Work::default());
             self.filter_invalid_documents();
         }
     }

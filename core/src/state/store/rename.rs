@@ -6,6 +6,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::State;
 use crate::keyspace::Location;
+use crate::level_1;
 use crate::state::undo::Undo;
 use crate::types::value::{Record, RecordRef, Value};
 
@@ -63,6 +64,9 @@ impl State {
             let RecordRef { expires_at, role, .. } = item.record;
             let is_intermediate =
                 state.is_intermediate(from.db, item.record.fencing_token, || item.key);
+            let is_queue = item.record.value.type_name().is_queue();
+            let has_role = is_queue && !level_1::evicts_by_use(state.level);
+            let queue_role = has_role.then(|| state.role_of_new_collection(db, to)).flatten();
             state.put(db, to, Value::default(), expires_at);
             if !is_intermediate {
                 state.mark_renamed(db, to.into(), true);
@@ -70,7 +74,8 @@ impl State {
             let to = state.keyspace.find(db, to).expect("the destination was just created");
             state.move_value(from, to);
             state.pending.undo.push(Undo::Moved { from, to });
-            role.into_iter().filter(|it| !it.is_lock()).for_each(|it| state.add_role(to, it));
+            role.into_iter().filter(|it| it.is_queue()).for_each(|it| state.add_role(to, it));
+            queue_role.into_iter().for_each(|it| state.add_role(to, it));
             state.remove(from);
         });
     }

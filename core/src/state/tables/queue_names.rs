@@ -13,7 +13,7 @@ use crate::base::xxh3::xxh3_64;
 use crate::state::State;
 
 /// Some applications wait for each reply on a new key, so the table needs a limit.
-const NAMES_MAX: usize = 1024;
+pub(crate) const NAMES_MAX: usize = 1024;
 
 fn row_key(state: &State, key: &[u8]) -> [u8; 8] {
     state.work().search(1);
@@ -27,10 +27,15 @@ pub(crate) fn is_queue_name(state: &State, key: &[u8]) -> bool {
     !table.is_empty() && table.get(&row_key(state, key)).is_some()
 }
 
+/// Returns whether [`add_queue_name`] would record this name.
+pub(crate) fn is_new_queue_name(state: &State, key: &[u8]) -> bool {
+    // A pop must succeed on a full node.
+    state.evicts() && !is_queue_name(state, key) && !state.is_full()
+}
+
 /// Records that a worker uses the key with this name. In a full table, it replaces an arbitrary name.
 pub(crate) fn add_queue_name(state: &mut State, key: &[u8]) {
-    // A pop must succeed on a full node.
-    if !state.evicts() || is_queue_name(state, key) || state.is_full() {
+    if !is_new_queue_name(state, key) {
         return;
     }
     let (rows, new) = (&state.tables.get(TableId::QueueNames).rows, row_key(state, key));

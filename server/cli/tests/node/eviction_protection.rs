@@ -51,7 +51,7 @@ fn few_large_values_are_found_among_many_protected_keys() {
     let limit = metric(&node, "used_memory") + 45_000;
     assert_eq!(query(&mut client, &format!("CONFIG SET maxmemory {limit}")), "OK");
     for page in 0..30 {
-        assert_eq!(query(&mut client, &format!("SET page:{page} {value}")), "OK");
+        assert_eq!(query(&mut client, &format!("SET page:{page} {value} EX 3600")), "OK");
     }
     assert!(metric(&node, "evicted_keys") >= 25);
 
@@ -129,10 +129,10 @@ fn rejections_due_to_protected_keys_are_reported() {
 
 /// The role of a queue must survive a backup, or the histories would displace it after a restore.
 #[test]
-fn evicted_histories_are_logged_and_a_backlog_from_a_dump_stays() {
+fn evicted_histories_are_reported_and_a_backlog_from_a_dump_stays() {
     let (dir, copy) = (TempDir::new(), TempDir::new());
     let node = Node::start(dir.path(), &["--save", "3600", "1"]);
-    for line in ["LPUSH backlog a b", "BRPOP backlog 1", "SAVE"] {
+    for line in [&format!("LPUSH chat:99999 a {:01000}", 1), "BRPOP chat:99999 1", "SAVE"] {
         assert!(!query(&mut node.client(), line).starts_with('-'), "{line}");
     }
     std::fs::copy(dir.path().join("dump.rdb"), copy.path().join("dump.rdb"))
@@ -141,7 +141,13 @@ fn evicted_histories_are_logged_and_a_backlog_from_a_dump_stays() {
     let args = ["--logfile", &log.display().to_string()];
     let node = Node::start(copy.path(), &[&CACHE[..], &args].concat());
     flood(&mut node.client(), 10_000, &format!("RPUSH chat:# {:01000}", 1));
-    assert_eq!(query(&mut node.client(), "LLEN backlog"), "1");
+    assert_eq!(query(&mut node.client(), "LLEN chat:99999"), "1");
     assert!(metric(&node, "evicted_collections") > 7000);
-    wait_for_log(log, "evicted collections without a TTL: \"chat:");
+    assert_eq!(metric(&node, "evicted_keys_without_ttl"), metric(&node, "evicted_collections"));
+    let log = wait_for_log(log, "keys without a TTL are being evicted: \"chat:*\". To keep them");
+    assert!(log.contains("volatile-lru") && !log.contains("chat:1"), "{log}");
+    let warning = node.info("health_problem_0").expect("INFO has the warning");
+    assert!(warning.starts_with("warning evicting-without-ttl") && warning.contains("chat:*"));
+    assert_eq!(query(&mut node.client(), "CONFIG SET evict-warning no"), "OK");
+    assert_eq!(metric(&node, "health_problems"), 0);
 }

@@ -172,7 +172,7 @@ fn every_kind_of_change_invalidates() {
     assert_eq!(next_reply(&mut reader), invalidation("h"));
     assert_eq!(query(&mut reader, "HEXISTS h g"), "1");
     assert_eq!(next_reply(&mut reader), invalidation("h"), "field expiry invalidates the key");
-    query(&mut writer, "SET victim 1");
+    query(&mut writer, "SET victim 1 EX 3600");
     assert_eq!(query(&mut reader, "GET victim"), "1");
     assert_eq!(
         query(&mut writer, "CONFIG SET maxmemory 100kb maxmemory-policy allkeys-random"),
@@ -181,7 +181,11 @@ fn every_kind_of_change_invalidates() {
     wait_for("the key is evicted", || {
         query(
             &mut writer,
-            &format!("SET filler:{} {}", query(&mut node.client(), "CLIENT ID"), "x".repeat(9000)),
+            &format!(
+                "SET filler:{} {} EX 3600",
+                query(&mut node.client(), "CLIENT ID"),
+                "x".repeat(9000)
+            ),
         );
         (query(&mut writer, "EXISTS victim") == "0").then_some(())
     });

@@ -63,6 +63,7 @@ const FIELDS: &[MetricMapping] = &[
     ("evict_protection_lifted", "steadfast_evict_protection_lifted", Gauge, 1.0),
     ("evict_protection_refusing", "steadfast_evict_protection_rejecting_writes", Gauge, 1.0),
     ("used_memory_lock_like", "steadfast_memory_lock_like_bytes", Gauge, 1.0),
+    ("used_memory_without_ttl", "steadfast_memory_without_ttl_bytes", Gauge, 1.0),
     ("allocator_active", "redis_allocator_active_bytes", Gauge, 1.0),
     ("allocator_allocated", "redis_allocator_allocated_bytes", Gauge, 1.0),
     ("allocator_resident", "redis_allocator_resident_bytes", Gauge, 1.0),
@@ -119,6 +120,7 @@ const FIELDS: &[MetricMapping] = &[
     ("evicted_keys", "redis_evicted_keys_total", Counter, 1.0),
     ("refused_out_of_memory", "steadfast_requests_rejected_oom_total", Counter, 1.0),
     ("evicted_lock_like_keys", "steadfast_evicted_lock_like_keys_total", Counter, 1.0),
+    ("evicted_keys_without_ttl", "steadfast_evicted_keys_without_ttl_total", Counter, 1.0),
     ("evicted_collections", "steadfast_evicted_collections_total", Counter, 1.0),
     ("evicted_keys_fallback", "steadfast_evicted_keys_fallback_total", Counter, 1.0),
     (

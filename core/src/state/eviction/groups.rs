@@ -1,0 +1,258 @@
+//! Finds the group of keys that uses the most memory in a sample.
+//!
+//! A group is a type and a pattern of names. The search reads the names part by part, and follows the
+//! branch with the most bytes. A part that has few values, such as `chat` or `v1`, makes a branch of each
+//! value. One that has many, such as a user's name or a hash, does not divide the keys.
+//!
+//! The sample can miss a small group altogether, so a part with many values matches only the shapes that
+//! are common there. That tells `balance:7` from bare hashes.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use crate::base::canary::{Canary, is_injected};
+use crate::keyspace::classes::{ClassUsage, Strata, Stratum};
+use crate::types::value::{ItemRef, TypeName};
+
+/// Only this much of a name decides its group.
+pub(super) const NAME_BYTES_MAX: usize = 256;
+const STEPS_MAX: usize = 16;
+/// After this many parts with many values, the rest of a name is taken for free text.
+const VARIABLE_STEPS_MAX: usize = 3;
+/// A part has few values if this many have three quarters of the bytes. An application has more names
+/// than versions.
+const WORDS_MAX: usize = 16;
+const OTHER_VALUES_MAX: usize = 4;
+/// A shape is common if it has this fraction of the bytes.
+const COMMON_DIVISOR: u64 = 32;
+/// So many letters before a number are a part of their own, as in `balance7`.
+const WORD_BYTES_MIN: usize = 3;
+
+/// What a part of a name consists of.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Characters {
+    /// The name has no further part.
+    None,
+    Letters,
+    Digits,
+    Mixed,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Shape {
+    characters: Characters,
+    is_last: bool,
+}
+
+/// Letters and digits between separators, which are all other ASCII characters.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Part<'a> {
+    shape: Shape,
+    text: &'a [u8],
+    /// The later parts.
+    rest: &'a [u8],
+}
+
+impl<'a> Part<'a> {
+    fn first(name: &'a [u8]) -> Self {
+        Self::at(skip_separators(&name[..name.len().min(NAME_BYTES_MAX)]))
+    }
+
+    fn next(self) -> Self {
+        Self::at(self.rest)
+    }
+
+    fn at(name: &'a [u8]) -> Self {
+        let mut end = run_length(name);
+        let letters = name[..end].iter().position(u8::is_ascii_digit).unwrap_or(end);
+        let ends_in_number = name[letters..end].iter().all(u8::is_ascii_digit);
+        let characters = if end == 0 {
+            Characters::None
+        } else if letters == end || letters >= WORD_BYTES_MIN && ends_in_number {
+            end = letters;
+            Characters::Letters
+        } else {
+            let is_number = letters == 0 && ends_in_number;
+            let joined = end + hyphenated_length(&name[end..]);
+            let is_joined = core::mem::replace(&mut end, joined) < joined;
+            if is_number && !is_joined { Characters::Digits } else { Characters::Mixed }
+        };
+        let rest = skip_separators(&name[end..]);
+        Self { shape: Shape { characters, is_last: rest.is_empty() }, text: &name[..end], rest }
+    }
+}
+
+const fn is_separator(byte: u8) -> bool {
+    byte.is_ascii() && !byte.is_ascii_alphanumeric()
+}
+
+fn run_length(name: &[u8]) -> usize {
+    name.iter().position(|byte| is_separator(*byte)).unwrap_or(name.len())
+}
+
+fn skip_separators(name: &[u8]) -> &[u8] {
+    &name[name.iter().take_while(|byte| is_separator(**byte)).count()..]
+}
+
+/// Returns the length of the rest of a UUID or a date.
+fn hyphenated_length(name: &[u8]) -> usize {
+    let mut end = 0;
+    while let Some(rest) = name[end..].strip_prefix(b"-")
+        && let run @ [_, ..] = &rest[..run_length(rest)]
+        && run.iter().all(u8::is_ascii_hexdigit)
+    {
+        end += 1 + run.len();
+    }
+    end
+}
+
+/// Returns the lengths of the prefixes of a name that a further part follows, in ascending order.
+pub(super) fn prefix_lengths(name: &[u8]) -> impl Iterator<Item = usize> {
+    let length = name.len().min(NAME_BYTES_MAX);
+    let parts = core::iter::successors(Some(Part::first(name)), |part| Some(part.next()));
+    parts.take_while(|part| !part.shape.is_last).map(move |part| length - part.rest.len())
+}
+
+/// What a group requires of one part of a name.
+#[derive(PartialEq, Eq, Debug)]
+enum Step {
+    Constant(Shape, Box<[u8]>),
+    Variable(Vec<Shape>),
+}
+
+impl Step {
+    fn matches(&self, part: &Part<'_>) -> bool {
+        match self {
+            Self::Constant(shape, text) => *shape == part.shape && **text == *part.text,
+            Self::Variable(shapes) => shapes.contains(&part.shape),
+        }
+    }
+
+    /// Returns the branch with the most bytes among the next parts of `keys`.
+    fn heaviest(keys: &mut [SampledKey<'_>]) -> Self {
+        keys.sort_unstable_by_key(|key| (key.part.shape, key.part.text));
+        let (mut constant, mut variable) = (None, Vec::new());
+        for same_shape in keys.chunk_by(|one, other| one.part.shape == other.part.shape) {
+            match heaviest_constant(same_shape) {
+                Some(same) => constant = constant.max(Some((weight(same), same[0].part))),
+                None => {
+                    variable.push((weight(same_shape), same_shape.len(), same_shape[0].part.shape));
+                }
+            }
+        }
+        let (total, heaviest) =
+            (variable.iter().map(|it| it.0).sum::<u64>(), variable.iter().copied().max());
+        variable.retain(|it| Some(*it) == heaviest || it.1 > 1 && it.0 >= total / COMMON_DIVISOR);
+        match constant {
+            Some((bytes, part)) if bytes >= variable.iter().map(|it| it.0).sum() => {
+                Self::Constant(part.shape, part.text.into())
+            }
+            _ => Self::Variable(variable.into_iter().map(|it| it.2).collect()),
+        }
+    }
+}
+
+/// Takes keys whose next parts have one shape, sorted by that part. If it has few values, returns the keys
+/// of the value with the most bytes.
+fn heaviest_constant<'k, 'a>(keys: &'k [SampledKey<'a>]) -> Option<&'k [SampledKey<'a>]> {
+    let values_max = match keys.first()?.part.shape.characters {
+        Characters::None => return None,
+        Characters::Letters => WORDS_MAX,
+        Characters::Digits | Characters::Mixed => OTHER_VALUES_MAX,
+    };
+    let values = keys.chunk_by(|one, other| one.part.text == other.part.text);
+    let mut values: Vec<_> = values.map(|same| (weight(same), same)).collect();
+    values.sort_by_key(|(bytes, _)| Reverse(*bytes));
+    let heaviest: u64 = values.iter().take(values_max).map(|(bytes, _)| bytes).sum();
+    (values.len() < keys.len() && heaviest >= weight(keys) / 4 * 3).then(|| values[0].1)
+}
+
+/// The type of a key, and whether it has a role. The locks among cache entries thus have their own group.
+type Kind = (TypeName, bool);
+
+fn kind_of(item: &ItemRef<'_>) -> Kind {
+    (item.record.value.type_name(), item.record.role.is_some())
+}
+
+/// A key of a sample, which stands for several keys of its stratum.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SampledKey<'a> {
+    /// The next part of its name.
+    part: Part<'a>,
+    kind: Kind,
+    pub(super) stratum: Stratum,
+    /// The bytes of the keys that it stands for.
+    pub(super) bytes: u64,
+}
+
+impl<'a> SampledKey<'a> {
+    pub(super) fn new(item: &ItemRef<'a>, stratum: Stratum, bytes: u64) -> Self {
+        Self { part: Part::first(item.key), kind: kind_of(item), stratum, bytes }
+    }
+}
+
+pub(super) fn weight(keys: &[SampledKey<'_>]) -> u64 {
+    keys.iter().map(|key| key.bytes).sum()
+}
+
+/// Keys of one type with similar names.
+#[derive(Debug)]
+pub(super) struct Group {
+    steps: Vec<Step>,
+    kind: Kind,
+    /// Where the keys of the group are common enough to be searched for.
+    pub(super) strata: Strata,
+    /// The estimated keys and bytes of the group in those strata.
+    pub(super) usage: ClassUsage,
+    /// Set if the group is a cache. Otherwise, it loses keys only when no key with a TTL is left.
+    pub(super) competes: bool,
+}
+
+impl Group {
+    /// Removes the largest group from a sample, and returns it with its keys. The caller fills in its
+    /// strata and usage.
+    pub(super) fn take_largest<'a>(
+        sample: &mut Vec<SampledKey<'a>>,
+    ) -> Option<(Self, Vec<SampledKey<'a>>)> {
+        let (mut keys, mut steps, mut variable_steps) = (sample.clone(), Vec::new(), 0);
+        while steps.len() < STEPS_MAX
+            && variable_steps < VARIABLE_STEPS_MAX
+            && keys
+                .iter()
+                .any(|key| steps.is_empty() || key.part.shape.characters != Characters::None)
+        {
+            let step = Step::heaviest(&mut keys);
+            keys.retain(|key| step.matches(&key.part));
+            keys.iter_mut().for_each(|key| key.part = key.part.next());
+            variable_steps += usize::from(matches!(step, Step::Variable(_)));
+            steps.push(step);
+        }
+        keys.sort_unstable_by_key(|key| key.kind);
+        let kinds = keys.chunk_by(|one, other| one.kind == other.kind);
+        let kind = kinds.max_by_key(|same| weight(same))?[0].kind;
+        let (strata, usage) = Default::default();
+        let group = Self { steps, kind, strata, usage, competes: false };
+        let keys = sample.extract_if(.., |key| group.matches(key.kind, key.part)).collect();
+        Some((group, keys))
+    }
+
+    pub(super) const fn type_name(&self) -> TypeName {
+        self.kind.0
+    }
+
+    /// Returns whether the names have a part with digits that varies, as those of cache entries do.
+    pub(super) fn has_ids(&self) -> bool {
+        let is_id = |it: &Shape| matches!(it.characters, Characters::Digits | Characters::Mixed);
+        self.steps.iter().any(|it| matches!(it, Step::Variable(shapes) if shapes.iter().any(is_id)))
+    }
+
+    pub(super) fn contains(&self, item: &ItemRef<'_>) -> bool {
+        self.matches(kind_of(item), Part::first(item.key)) || is_injected(Canary::GroupsIgnored)
+    }
+
+    fn matches(&self, kind: Kind, first: Part<'_>) -> bool {
+        let parts = core::iter::successors(Some(first), |part| Some(part.next()));
+        kind == self.kind && self.steps.iter().zip(parts).all(|(step, part)| step.matches(&part))
+    }
+}
