@@ -1,21 +1,33 @@
-// Usage: bullmq_jobs.js PORT add|work COUNT. Adds COUNT jobs, or prints the data of each job until it has run COUNT of them.
+// Usage: bullmq_jobs.js URL record|hold NAME... adds a job for each name, and bullmq_jobs.js URL work COUNT completes COUNT jobs.
+// The jobs behave like those of journal.py.
+const fs = require("node:fs");
+const path = require("node:path");
+const { setTimeout } = require("node:timers/promises");
 const { Queue, Worker } = require("bullmq");
 
-const [port, action, count] = process.argv.slice(2);
-const options = { connection: { host: "127.0.0.1", port: Number(port) } };
+const [url, action, ...rest] = process.argv.slice(2);
+const options = { connection: { url } };
+const record = (name) => fs.appendFileSync(process.env.JOURNAL, `${name}\n`);
+
+async function hold(name) {
+  record(`started ${name}`);
+  while (!fs.existsSync(path.join(path.dirname(process.env.JOURNAL), name))) await setTimeout(100);
+  record(name);
+}
 
 async function add() {
   const queue = new Queue("mail", options);
   // Delayed and prioritized jobs wait in sorted sets.
   const kinds = [{}, { delay: 1 }, { priority: 1 }];
-  await queue.addBulk(Array.from({ length: Number(count) }, (_, number) => ({ name: "send", data: { number }, opts: kinds[number % 3] })));
+  await queue.addBulk(rest.map((name, number) => ({ name: action, data: { name }, opts: kinds[number % 3] })));
   await queue.close();
 }
 
 function work() {
-  let left = Number(count);
-  const worker = new Worker("mail", async (job) => console.log(job.data.number), options);
+  let left = Number(rest[0]);
+  const worker = new Worker("mail", async (job) => ({ record, hold })[job.name](job.data.name), options);
+  worker.on("error", console.error);
   worker.on("completed", () => --left === 0 && worker.close());
 }
 
-({ add, work })[action]();
+(action === "work" ? work : add)();

@@ -4,7 +4,7 @@ import os
 
 from celery import Celery
 
-from apps.journal import record
+from apps.journal import hold, record
 
 
 def double(number):
@@ -12,10 +12,11 @@ def double(number):
 
 
 def create_app(url):
-    """Returns an application that has the tasks "double" and "record", and uses the server at `url` as its broker and result backend."""
+    """Returns an application that has the tasks "double", "record" and "hold", and uses `url` as its broker and result backend."""
     app = Celery("celery_defaults", broker=url, backend=url, set_as_current=False)
     app.task(double, name="double", shared=False)
     app.task(record, name="record", shared=False, ignore_result=True)
+    app.task(hold, name="hold", shared=False, ignore_result=True)
     return app
 
 
