@@ -72,8 +72,8 @@ impl EvictionClass {
 
 /// This class and the later ones have a stratum for each of [`SIZES`].
 const FIRST_SIZED: u8 = EvictionClass::Persistent as u8;
-/// Below 512 bytes, 8 KiB, 128 KiB and 2 MiB, and the rest.
-const SIZES: u8 = 5;
+/// The smallest keys have less than 512 bytes, and each further size is 16 times the one before.
+const SIZES: u8 = 7;
 
 /// The keys of one class, and of similar size if they have no TTL. A sample of a whole class could
 /// miss the few large keys that use most of its memory.
@@ -110,7 +110,7 @@ pub(crate) struct Strata(u32);
 
 impl Strata {
     pub(crate) const NONE: Self = Self(0);
-    pub(crate) const ALL: Self = Self((1 << Stratum::COUNT) - 1);
+    pub(crate) const ALL: Self = Self(u32::MAX >> (32 - Stratum::COUNT));
 
     pub(crate) const fn contains(self, stratum: Stratum) -> bool {
         self.0 >> stratum.0 & 1 == 1

@@ -57,6 +57,12 @@ impl StateMachine {
         find_victims(&self.state, Chooser::Leader, &mut surveys, wanted, seed)
     }
 
+    /// Records that this node now chooses the victims, at about the log time `clock`.
+    pub fn start_choosing_victims(&mut self, clock: UnixMillis) {
+        let revision = self.state.revision;
+        self.state.local.lru.start_leading(revision, clock.0);
+    }
+
     /// Returns the prefixes of the keys without a TTL that were evicted since the last call. The empty
     /// prefix stands for the keys that share none with many others.
     pub fn take_evicted_prefixes(&mut self) -> BTreeSet<Vec<u8>> {

@@ -97,6 +97,7 @@ fn only_the_group_that_fills_the_cache_loses_keys() {
         ("<base64>", "{app}:balance:of:user:<n>", ""),
         ("user:<uuid>:answer", "user:<uuid>:credits", "user:"),
         ("task-meta-<uuid>", "task-lock-<uuid>", "task-meta-"),
+        ("org:<n>:app:<n>:user:<n>:ip:<n>:page", "org:<n>:app:<n>:user:<n>:ip:<n>:quota", "org:"),
         ("entry<n>", "balance<n>", "entry"),
     ] {
         for balances in [2, 150] {
@@ -109,6 +110,17 @@ fn only_the_group_that_fills_the_cache_loses_keys() {
             let prefixes: Vec<_> = world.machine.take_evicted_prefixes().into_iter().collect();
             assert_eq!(prefixes, [prefix.as_bytes()], "{entry}");
         }
+    }
+}
+
+/// Only their size tells the balances from the entries of one more tenant.
+#[test]
+fn small_balances_stay_among_the_entries_of_many_tenants() {
+    for balances in [2, 400] {
+        let mut world = large_cache("allkeys-lru");
+        write(&mut world, 0..balances, "SET balance:<n> 100");
+        write(&mut world, 0..1000, &format!("SET <user>:<n> {:0>600}", 1));
+        assert_eq!(existing(&world, 0..balances, "balance:<n>"), balances as usize);
     }
 }
 
@@ -139,6 +151,19 @@ fn few_large_entries_outweigh_many_balances() {
     }
 }
 
+/// The burst is newer than the session, and becomes the largest group.
+#[test]
+fn burst_of_a_new_group_spares_sessions_and_the_used_keys_of_other_groups() {
+    let (mut world, value) = (large_cache("allkeys-lru"), "x".repeat(500));
+    flood(&mut world, 400, &format!("SET page:# {value};RPUSH chat:# {value}"));
+    flood(&mut world, 1, "SET session:0 1 EX 3600;GET page:300");
+    world.now += 1000;
+    let burst: Vec<_> = (0..300).map(|it| split_args(&format!("SET part:{it} {value}"))).collect();
+    world.run(0, &burst);
+    evict_to_limit(&mut world);
+    assert_eq!(world.read("EXISTS session:0 page:300"), ":2");
+}
+
 /// The documents use far less memory than their index.
 #[test]
 fn index_counts_toward_the_quarter_only_for_documents_without_a_ttl() {
@@ -155,11 +180,11 @@ fn index_counts_toward_the_quarter_only_for_documents_without_a_ttl() {
 #[test]
 fn one_large_hash_goes_only_after_the_keys_with_a_ttl() {
     let mut world = large_cache("allkeys-lru");
-    flood(&mut world, 100, &format!("HSET unacked tag:# {:0>1000};SET balance:# 100", 1));
+    flood(&mut world, 100, &format!("HSET unacked tag:# {:0>1000};HSET balances # 100", 1));
     flood(&mut world, 500, &format!("SET page:# {:0>1000} EX 3600", 1));
     assert_eq!(world.read("HLEN unacked"), ":100");
     flood(&mut world, 200, &format!("HSET unacked more:# {:0>1000}", 1));
-    assert_eq!(count_existing(&world, "balance", 100), 100);
+    assert_eq!(world.read("HLEN balances"), ":100");
 }
 
 /// How much `SETRANGE` needs is known only when it runs, so all replicas choose the victims.
@@ -199,11 +224,9 @@ fn victim_stays_once_the_keys_without_a_ttl_are_within_their_share() {
     let mut world = large_cache("allkeys-lru");
     flood(&mut world, 100, &format!("SET page:# {:0>1000}", 1));
     let victims = choose_victims(&world, u64::MAX, 1000, 1);
-    world.query(&format!("CONFIG SET maxmemory {}", 2 * LIMIT));
-    world.control(&Control::evict(&victims));
-    assert!(
-        victims.len() > 50 && (LIMIT / 2 - 1100..=LIMIT / 2).contains(&world.machine.used_bytes())
-    );
+    world.query(&format!("CONFIG SET maxmemory {}", 4 * (world.machine.used_bytes() - 1)));
+    assert!(victims.len() > 1);
+    assert_eq!(world.control(&Control::evict(&victims)).replies(), [":1"]);
 }
 
 #[test]
@@ -236,4 +259,16 @@ fn level_1_changes_only_the_order_of_the_victims() {
         }
         assert_eq!(count_existing(&world, "count", 100), left);
     }
+}
+
+/// Level 1 keeps these lists, although today's rules count their slot tables toward the quarter.
+#[test]
+fn level_1_leader_finds_no_group_among_protected_lists() {
+    let mut world = before_upgrade();
+    world.set_capacity(8_000_000);
+    world.query("CONFIG SET maxmemory-policy allkeys-lru databases 200");
+    for db in 16..100 {
+        world.run(db, &[split_args("RPUSH list job")]);
+    }
+    assert_eq!(choose_victims(&world, 1000, 10, 1), []);
 }

@@ -1,6 +1,7 @@
 //! Tests which keys are protected from eviction: lock-like keys (up to their share of memory),
 //! collections without a TTL (up to theirs), and keys that the operator has named.
 
+use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{encode_bootstrap, encode_register};
 use steadfast_core::machine::control::Control;
 use steadfast_core::state::settings::Settings;
@@ -346,6 +347,19 @@ fn small_key_that_expires_soon_is_left_to_expire() {
     flood(&mut world, 1, "SET lease:0 token PX 30000;SET idle:0 token PX 90000");
     flood(&mut world, 2000, "SET page:# 1 EX 3600");
     assert_eq!(["lease", "idle"].map(|prefix| count_existing(&world, prefix, 1)), [1, 0]);
+}
+
+/// The sessions were written first, and this leader has not seen their reads.
+#[test]
+fn new_leader_keeps_small_keys_until_it_knows_their_reads() {
+    let (mut world, page) = (cache("allkeys-lru"), format!("SET page:# {:0>2000} EX 86400", 1));
+    flood(&mut world, 20, "SET session:# user EX 86400");
+    world.machine.start_choosing_victims(UnixMillis(world.now));
+    for (minutes, left) in [(9, 20), (1, 0)] {
+        world.now += minutes * 60_000;
+        flood(&mut world, 100, &page);
+        assert_eq!(count_existing(&world, "session", 20), left);
+    }
 }
 
 /// Each queue is named like the histories, so only its use protects it.

@@ -398,7 +398,7 @@ fn write_whose_index_entries_do_not_fit_is_rolled_back() {
 #[test]
 fn eviction_removes_keys_from_the_index() {
     let mut world = filled(&mut Model::new(5), 100);
-    for line in [CREATE, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1"] {
+    for line in [CREATE, "CONFIG SET maxmemory-policy allkeys-random evict-protect no"] {
         world.query(line);
     }
     let victims = crate::eviction::choose_victims(&world, 8000, 100, 1);

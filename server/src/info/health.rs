@@ -260,14 +260,14 @@ fn state_warnings(node: NodeView<'_>) -> Vec<Problem> {
         warn(
             "load-interrupted",
             "a restore or an import was interrupted, so data may be missing. Run it again, or \
-                 accept the data with LOAD ABORT",
+             accept the data with LOAD ABORT",
         );
     }
     if machine.is_full() {
         warn(
             "memory-full",
             "memory is full, so writes are refused with OOM. Delete keys, allow eviction, or \
-                 raise `maxmemory` and the memory of the smallest node",
+             raise `maxmemory` and the memory of the smallest node",
         );
     }
     if let Some(keys) = node.replica.evicted_prefixes().filter(|_| node.config().evict_warning) {
@@ -275,8 +275,8 @@ fn state_warnings(node: NodeView<'_>) -> Vec<Problem> {
             "evicting-without-ttl",
             &format!(
                 "memory is full, and keys without a TTL are being evicted: {keys}. To keep them, \
-                     set `maxmemory-policy volatile-lru`, name them in `evict-protect-keys`, or add \
-                     memory. If they are cache entries, give them a TTL, or set `evict-warning no`"
+                 set `maxmemory-policy volatile-lru`, name them in `evict-protect-keys`, or add \
+                 memory. If they are cache entries, give them a TTL, or set `evict-warning no`"
             ),
         );
     }
@@ -284,7 +284,7 @@ fn state_warnings(node: NodeView<'_>) -> Vec<Problem> {
         warn(
             "too-few-replicas",
             "writes are refused with NOREPLICAS. Start the missing nodes, or lower \
-                 `min-replicas-to-write`",
+             `min-replicas-to-write`",
         );
     }
     found

@@ -35,6 +35,8 @@ pub(crate) struct Evictor {
     /// The sequence number of the last eviction. No new search starts until that eviction is
     /// applied, because the search would choose the same keys again.
     last_eviction_sequence: u64,
+    /// The last term in which this node has served as the leader.
+    term: u64,
     /// No search for victims starts before this time.
     retry_at: Duration,
     /// `(time, count)` of the last warning about rejected writes.
@@ -53,6 +55,11 @@ impl Evictor {
         else {
             return false;
         };
+        let (is_leader, term) = (replica.status().role() == Role::Leader, replica.status().term());
+        if is_leader && term != self.term && front.lifecycle.has_started() {
+            self.term = term;
+            replica.machine.start_choosing_victims(replica.log_time(&front.env));
+        }
         // A load skips some of the keys that it sends, so nothing may be evicted ahead of it.
         let small_bytes = match replica.machine.load_phase() {
             Some(LoadPhase::Running(_)) => 0,
@@ -60,7 +67,7 @@ impl Evictor {
         };
         let large_bytes = replica.memory_of_next_request().stored_bytes
             + replica.proposals.memory_inflight().stored_bytes;
-        let (machine, is_leader) = (&replica.machine, replica.status().role() == Role::Leader);
+        let machine = &replica.machine;
         let excess = (machine.used_bytes() + small_bytes + large_bytes).saturating_sub(limit);
         let shortfall = machine.room_shortfall();
         let is_retained = || machine.retains_excess() && !is_injected(Canary::BackupExcessEvicted);

@@ -370,8 +370,9 @@ fn notes(nodes: &[AssessedNode]) -> Vec<String> {
     if statuses(nodes).any(|status| (1..status.supported_level).contains(&status.level)) {
         notes.push(
             "an upgrade is not final, so you can still roll back, and some fixes of the new release \
-             are not in effect. Keys without a TTL can still be evicted below a quarter of the limit, \
-             and so can SETNX locks, queues for a reply, and locks beside many pending jobs. Once every node runs it, run `steadfast cluster finalize-upgrade`"
+             are not in effect. Eviction does not yet guarantee the quarter of the keys without a TTL, \
+             the whole share of the locks, SETNX locks, or that a reply takes no queue. Once every \
+             node runs it, run `steadfast cluster finalize-upgrade`"
                 .to_owned(),
         );
     }

@@ -15,7 +15,7 @@ const PAGE_BYTES: usize = 16 << 10;
 /// `HSET` needs four times the size of its value. That must exceed the 16 MiB that a full node has free,
 /// but leave room for the hot keys.
 const LARGE_VALUE_BYTES: usize = 4600 << 10;
-const HOT_KEYS: usize = 8;
+const HOT_PAGES: usize = 4;
 
 pub(super) async fn write_histories(client: &mut WorkloadClient) {
     let id = String::from_utf8_lossy(&client.unique_value()).replace(' ', "-");
@@ -38,15 +38,23 @@ pub(super) async fn write_histories(client: &mut WorkloadClient) {
     call(client, &lines).await;
 }
 
-/// Returns the ID of this client's backlog. Only its worker tells it from a history.
-fn backlog_id(client: &WorkloadClient) -> String {
-    format!("{}-{}", client.name, u32::MAX)
+/// Returns an ID that looks like those of [`write_histories`], but is none of them. Only their use thus
+/// tells the backlog from a history, and the hot keys from other pages.
+fn fixed_id(client: &str, number: usize) -> String {
+    format!("{client}:{}:1", 1_000_000 + number)
+}
+
+/// Returns the names of a session with a TTL, and of some pages without one.
+fn hot_keys() -> impl Iterator<Item = String> {
+    (0..HOT_PAGES)
+        .map(|number| format!("page:{}", fixed_id("c1", number)))
+        .chain(["session".to_owned()])
 }
 
 /// Creates the backlog of this client, whose worker has emptied it once and stopped, its ledger and its
 /// hot keys. Then writes its share of a full cache.
 pub(super) async fn prepare(client: &mut WorkloadClient) {
-    let (name, backlog) = (client.name.clone(), backlog_id(client));
+    let (name, backlog) = (client.name.clone(), fixed_id(&client.name, 0));
     let mut lines = vec![
         format!("DEL history:{backlog}"),
         format!("LPUSH history:{backlog} first"),
@@ -54,23 +62,25 @@ pub(super) async fn prepare(client: &mut WorkloadClient) {
         history(&backlog),
         format!("SETRANGE ledger:{name} {PAGE_BYTES} x"),
     ];
-    lines.extend((0..100).map(|number| history(&format!("{name}:{number}"))));
+    lines.extend((1..=100).map(|number| history(&fixed_id(&name, number))));
     client.call_until_applied(transaction(&lines)).await;
-    let hot: Vec<_> = (0..HOT_KEYS).map(|number| format!("SET hot:{number} 1 EX 86400")).collect();
+    let hot = hot_keys().map(|key| format!("SETRANGE {key} {PAGE_BYTES} x"));
+    let hot: Vec<_> = hot.chain(["EXPIRE session 86400".to_owned()]).collect();
     client.call_until_applied(transaction(&hot)).await;
 }
 
 /// Only for runs without faults, because a new leader does not know all earlier reads.
 pub(super) async fn read_hot_keys(client: &mut WorkloadClient) {
-    let lines: Vec<_> = (0..HOT_KEYS).map(|number| format!("GET hot:{number}")).collect();
-    if read(client, lines).await.contains(&Value::Nil) {
+    let lines: Vec<_> = hot_keys().map(|key| format!("STRLEN {key}")).collect();
+    if read(client, lines).await.contains(&Value::Int(0)) {
         client.violated("eviction", "a key was evicted although it is in constant use".to_owned());
     }
 }
 
 /// Does not count as a use of the keys.
 async fn check_kept_keys(client: &mut WorkloadClient) {
-    let keys = [format!("history:{}", backlog_id(client)), format!("ledger:{}", client.name)];
+    let keys =
+        [format!("history:{}", fixed_id(&client.name, 0)), format!("ledger:{}", client.name)];
     let replies = read(client, keys.iter().map(|key| format!("EXISTS {key}")).collect()).await;
     for (key, _) in keys.iter().zip(replies).filter(|(_, reply)| *reply == Value::Int(0)) {
         client.violated("eviction", format!("{key} was evicted"));

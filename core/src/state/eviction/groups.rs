@@ -18,14 +18,15 @@ use crate::types::value::{ItemRef, TypeName};
 /// Only this much of a name decides its group.
 pub(super) const NAME_BYTES_MAX: usize = 256;
 const STEPS_MAX: usize = 16;
-/// After this many parts with many values, the rest of a name is taken for free text.
-const VARIABLE_STEPS_MAX: usize = 3;
+/// So many parts with many values must have a common shape. In free text, each one would exclude some keys.
+const STRICT_STEPS_MAX: usize = 3;
+const MAJORITY_KEYS_MIN: usize = 8;
 /// A part has few values if this many have three quarters of the bytes. An application has more names
 /// than versions.
 const WORDS_MAX: usize = 16;
 const OTHER_VALUES_MAX: usize = 4;
-/// A shape is common if it has this fraction of the bytes.
-const COMMON_DIVISOR: u64 = 32;
+/// A shape or a size is common if it has this fraction of the bytes.
+pub(super) const COMMON_DIVISOR: u64 = 32;
 /// So many letters before a number are a part of their own, as in `balance7`.
 const WORD_BYTES_MIN: usize = 3;
 
@@ -118,54 +119,82 @@ pub(super) fn prefix_lengths(name: &[u8]) -> impl Iterator<Item = usize> {
 #[derive(PartialEq, Eq, Debug)]
 enum Step {
     Constant(Shape, Box<[u8]>),
-    Variable(Vec<Shape>),
+    /// Any value of these shapes, except for those that have a branch of their own.
+    Variable {
+        shapes: Vec<Shape>,
+        except: Vec<Box<[u8]>>,
+    },
 }
 
 impl Step {
     fn matches(&self, part: &Part<'_>) -> bool {
         match self {
             Self::Constant(shape, text) => *shape == part.shape && **text == *part.text,
-            Self::Variable(shapes) => shapes.contains(&part.shape),
+            Self::Variable { shapes, except } => {
+                shapes.contains(&part.shape) && except.iter().all(|text| **text != *part.text)
+            }
         }
     }
 
-    /// Returns the branch with the most bytes among the next parts of `keys`.
-    fn heaviest(keys: &mut [SampledKey<'_>]) -> Self {
-        keys.sort_unstable_by_key(|key| (key.part.shape, key.part.text));
-        let (mut constant, mut variable) = (None, Vec::new());
+    /// Returns the branch with the most bytes among the next parts of `keys`. Unless `is_strict` is set,
+    /// a part with many values also matches their rare shapes.
+    fn heaviest(keys: &mut [SampledKey<'_>], is_strict: bool) -> Self {
+        keys.sort_unstable_by_key(|key| (key.part.shape, key.part.text, key.stratum));
+        let mut by_stratum = [0; Stratum::COUNT];
+        keys.iter().for_each(|key| by_stratum[key.stratum.index()] += 1);
+        let (mut constant, mut variable, mut except) = (None, Vec::new(), Vec::new());
         for same_shape in keys.chunk_by(|one, other| one.part.shape == other.part.shape) {
-            match heaviest_constant(same_shape) {
-                Some(same) => constant = constant.max(Some((weight(same), same[0].part))),
-                None => {
-                    variable.push((weight(same_shape), same_shape.len(), same_shape[0].part.shape));
+            let values = same_shape.chunk_by(|one, other| one.part.text == other.part.text);
+            let (has_few, total) = (has_few_values(same_shape), weight(same_shape));
+            let mut rest = (0, 0, same_shape[0].part.shape);
+            for same in values {
+                let (bytes, Part { shape, text, .. }) = (weight(same), same[0].part);
+                if has_few || stands_out(same, total, &by_stratum) {
+                    constant = constant.max(Some((bytes, shape, text)));
+                    except.extend((!has_few).then(|| text.into()));
+                } else {
+                    rest = (rest.0 + bytes, rest.1 + same.len(), shape);
                 }
             }
+            variable.extend((rest.1 > 0).then_some(rest));
         }
         let (total, heaviest) =
             (variable.iter().map(|it| it.0).sum::<u64>(), variable.iter().copied().max());
-        variable.retain(|it| Some(*it) == heaviest || it.1 > 1 && it.0 >= total / COMMON_DIVISOR);
+        let is_common = |(bytes, keys, _)| keys > 1 && bytes >= total / COMMON_DIVISOR;
+        variable.retain(|it| !is_strict || Some(*it) == heaviest || is_common(*it));
         match constant {
-            Some((bytes, part)) if bytes >= variable.iter().map(|it| it.0).sum() => {
-                Self::Constant(part.shape, part.text.into())
+            Some((bytes, shape, text)) if bytes >= variable.iter().map(|it| it.0).sum() => {
+                Self::Constant(shape, text.into())
             }
-            _ => Self::Variable(variable.into_iter().map(|it| it.2).collect()),
+            _ => Self::Variable { shapes: variable.into_iter().map(|it| it.2).collect(), except },
         }
     }
 }
 
-/// Takes keys whose next parts have one shape, sorted by that part. If it has few values, returns the keys
-/// of the value with the most bytes.
-fn heaviest_constant<'k, 'a>(keys: &'k [SampledKey<'a>]) -> Option<&'k [SampledKey<'a>]> {
-    let values_max = match keys.first()?.part.shape.characters {
-        Characters::None => return None,
+/// Takes keys whose next parts have one shape, sorted by that part.
+fn has_few_values(keys: &[SampledKey<'_>]) -> bool {
+    let values_max = match keys[0].part.shape.characters {
+        Characters::None => return false,
         Characters::Letters => WORDS_MAX,
         Characters::Digits | Characters::Mixed => OTHER_VALUES_MAX,
     };
     let values = keys.chunk_by(|one, other| one.part.text == other.part.text);
-    let mut values: Vec<_> = values.map(|same| (weight(same), same)).collect();
-    values.sort_by_key(|(bytes, _)| Reverse(*bytes));
-    let heaviest: u64 = values.iter().take(values_max).map(|(bytes, _)| bytes).sum();
-    (values.len() < keys.len() && heaviest >= weight(keys) / 4 * 3).then(|| values[0].1)
+    let mut weights: Vec<_> = values.map(weight).collect();
+    weights.sort_unstable_by_key(|bytes| Reverse(*bytes));
+    let heaviest: u64 = weights.iter().take(values_max).sum();
+    weights.len() < keys.len() && heaviest >= weight(keys) / 4 * 3
+}
+
+/// Returns whether one of many values has a branch of its own: a word with most of the bytes of its shape,
+/// as one large hash has, or with most of the keys of some size, as the balances among tenants have.
+/// `same` must be sorted by stratum.
+fn stands_out(same: &[SampledKey<'_>], shape_bytes: u64, by_stratum: &[usize]) -> bool {
+    let is_majority = |keys: &[SampledKey<'_>]| {
+        keys.len() >= MAJORITY_KEYS_MIN && 2 * keys.len() > by_stratum[keys[0].stratum.index()]
+    };
+    same[0].part.shape.characters == Characters::Letters
+        && (2 * weight(same) > shape_bytes
+            || same.chunk_by(|one, other| one.stratum == other.stratum).any(is_majority))
 }
 
 /// The type of a key, and whether it has a role. The locks among cache entries thus have their own group.
@@ -217,15 +246,14 @@ impl Group {
     ) -> Option<(Self, Vec<SampledKey<'a>>)> {
         let (mut keys, mut steps, mut variable_steps) = (sample.clone(), Vec::new(), 0);
         while steps.len() < STEPS_MAX
-            && variable_steps < VARIABLE_STEPS_MAX
             && keys
                 .iter()
                 .any(|key| steps.is_empty() || key.part.shape.characters != Characters::None)
         {
-            let step = Step::heaviest(&mut keys);
+            let step = Step::heaviest(&mut keys, variable_steps < STRICT_STEPS_MAX);
             keys.retain(|key| step.matches(&key.part));
             keys.iter_mut().for_each(|key| key.part = key.part.next());
-            variable_steps += usize::from(matches!(step, Step::Variable(_)));
+            variable_steps += usize::from(matches!(step, Step::Variable { .. }));
             steps.push(step);
         }
         keys.sort_unstable_by_key(|key| key.kind);
@@ -244,7 +272,9 @@ impl Group {
     /// Returns whether the names have a part with digits that varies, as those of cache entries do.
     pub(super) fn has_ids(&self) -> bool {
         let is_id = |it: &Shape| matches!(it.characters, Characters::Digits | Characters::Mixed);
-        self.steps.iter().any(|it| matches!(it, Step::Variable(shapes) if shapes.iter().any(is_id)))
+        self.steps
+            .iter()
+            .any(|it| matches!(it, Step::Variable { shapes, .. } if shapes.iter().any(is_id)))
     }
 
     pub(super) fn contains(&self, item: &ItemRef<'_>) -> bool {

@@ -168,6 +168,11 @@ impl Replicated {
         })
     }
 
+    /// Returns whether freeing slot tables makes room for keys. They do not count towards `maxmemory`.
+    fn counts_slot_tables(&self) -> bool {
+        self.memory_limit() == self.capacity_for_keys()
+    }
+
     /// Returns whether commands that may need more memory are being rejected, because the keys that
     /// cannot be evicted exceed the limit.
     pub fn is_full(&self) -> bool {
@@ -318,11 +323,10 @@ impl Replicated {
 }
 
 /// Estimates how much evicting a key would reduce usage relative to [`Replicated::memory_limit`],
-/// in bytes. Freeing slot tables increases the capacity available for keys, but slot tables do not
-/// count towards `maxmemory`.
+/// in bytes.
 fn eviction_gain(state: &Replicated, location: Location) -> u64 {
     let tables = state.keyspace.db(location.db).table_bytes_per_key();
-    let tables_count = tables > 0 && state.memory_limit() == state.capacity_for_keys();
+    let tables_count = tables > 0 && state.counts_slot_tables();
     let item = state.keyspace.item(location);
     let indexed = if location.db == INDEXED_DB { state.indexes.bytes_of(item.key) } else { 0 };
     item.used_bytes() + indexed + if tables_count { tables } else { 0 }

@@ -81,8 +81,8 @@ impl ProtectionLimits {
         limits
     }
 
-    /// Indexes and slot tables are not counted by class. So that they never cost a balance its
-    /// protection, this assumes that all other keys have their part of them.
+    /// Indexes and slot tables are not counted by class. To err on the side of the balances, this
+    /// assumes that all other keys have their part of them.
     #[cold]
     fn persistent_overhead(&self, state: &Replicated) -> u64 {
         let may_be_indexed =
@@ -91,7 +91,8 @@ impl ProtectionLimits {
         let indexes: u64 = state.indexes.iter().map(|(_, it)| it.bytes_beyond(documents)).sum();
         let others =
             self.usage(Strata::ALL).keys - self.usage(self.strata_of(Pool::Persistent)).keys;
-        indexes + state.keyspace.table_bytes().saturating_sub(others * slot_table_bytes(1, 1))
+        let tables = if state.counts_slot_tables() { state.keyspace.table_bytes() } else { 0 };
+        indexes + tables.saturating_sub(others * slot_table_bytes(1, 1))
     }
 
     /// Returns the limits of today's rules. At level 1, they only decide which keys the leader
@@ -101,7 +102,11 @@ impl ProtectionLimits {
         if limits.is_level_1 {
             let class = EvictionClass::Unpopped;
             if old_rules::protection(&limits, class) == Protection::Protected {
-                limits.usage_mut(class.strata()).for_each(|it| *it = ClassUsage::default());
+                class
+                    .strata()
+                    .iter()
+                    .for_each(|it| limits.usage[it.index()] = ClassUsage::default());
+                limits.overhead = 0;
             }
             limits.limit = state.configured_limit().unwrap_or(u64::MAX);
             limits.is_level_1 = false;
@@ -111,11 +116,6 @@ impl ProtectionLimits {
 
     pub(super) fn usage(&self, strata: Strata) -> ClassUsage {
         strata.iter().map(|it| self.usage[it.index()]).sum()
-    }
-
-    fn usage_mut(&mut self, strata: Strata) -> impl Iterator<Item = &mut ClassUsage> {
-        let all = Strata::ALL.iter().zip(self.usage.iter_mut().rev());
-        all.filter(move |(stratum, _)| strata.contains(*stratum)).map(|(_, usage)| usage)
     }
 
     /// Accounts for a key of `bytes` that has been chosen for eviction, which frees `gain` bytes.

@@ -49,14 +49,21 @@ pub(super) struct Sample<'g> {
     groups: &'g [&'g Group],
     /// The expected number of candidates, without those that are in no group.
     eligible: usize,
+    average_bytes: u64,
     /// Set if the sample has all keys of its strata.
     is_complete: bool,
     taken: usize,
 }
 
 impl Sample<'_> {
-    pub(super) const fn eligible(&self) -> usize {
-        self.eligible
+    /// Estimates the bytes of the candidates that can be taken.
+    pub(super) const fn eligible_bytes(&self) -> u64 {
+        self.eligible as u64 * self.average_bytes
+    }
+
+    /// Records that the last key that was taken is no victim after all.
+    pub(super) const fn discount_last(&mut self) {
+        self.taken -= 1;
     }
 
     /// If the best keys have the score `unknown`, which says nothing about their use, prefers the
@@ -114,6 +121,10 @@ impl<'a> VictimSearch<'a> {
         &self.limits
     }
 
+    pub(super) const fn is_leader(&self) -> bool {
+        matches!(self.chooser, Chooser::Leader)
+    }
+
     pub(super) const fn has_none(&self) -> bool {
         self.victims.is_empty()
     }
@@ -128,10 +139,15 @@ impl<'a> VictimSearch<'a> {
 
     /// Charges for visiting keys, if this is part of a request.
     pub(super) fn charge(&self, keys: usize, skipped: usize) {
-        if matches!(self.chooser, Chooser::AllReplicas { .. }) {
+        if !self.is_leader() {
             self.state.work().search(keys);
             self.state.work().scan_slots(skipped);
         }
+    }
+
+    /// Ends the search once it has found `bytes`.
+    pub(super) fn limit_to(&mut self, bytes: u64) {
+        self.wanted.bytes = self.wanted.bytes.min(bytes);
     }
 
     /// Makes a key a victim.
@@ -152,7 +168,7 @@ impl<'a> VictimSearch<'a> {
         sample: &mut Sample<'_>,
         protection_max: Protection,
     ) -> Option<Location> {
-        let Sample { candidates, groups, eligible, is_complete, taken } = sample;
+        let Sample { candidates, groups, eligible, is_complete, taken, .. } = sample;
         let wants_more = self.wanted.bytes > 0
             && self.victims.len() < self.wanted.victims_max
             && self.name_bytes < NAME_BYTES_MAX;
@@ -213,7 +229,7 @@ impl<'a> VictimSearch<'a> {
     /// Samples keys, least recently used first. The last write decides between equal idle times, which
     /// all keys have after a restart.
     pub(super) fn sample_by_use(&mut self, strata: Strata) -> Sample<'static> {
-        let (state, knows_reads) = (self.state, matches!(self.chooser, Chooser::Leader));
+        let (state, knows_reads) = (self.state, self.is_leader());
         self.sample(strata, &[], |location, word| {
             let idle_ms = if knows_reads { state.local.lru.idle_ms(word) } else { 0 };
             (idle_ms, !state.keyspace.item(location).record.modified_revision)
@@ -230,7 +246,8 @@ impl<'a> VictimSearch<'a> {
     ) -> Sample<'g> {
         let usage = groups.iter().map(|group| group.usage).chain([self.limits.usage(strata)]);
         let ClassUsage { keys, bytes } = usage.sum();
-        let expected = self.wanted.bytes.div_ceil((bytes / keys.max(1)).max(1));
+        let average_bytes = (bytes / keys.max(1)).max(1);
+        let expected = self.wanted.bytes.div_ceil(average_bytes);
         let eligible = SAMPLES_PER_VICTIM * expected.min(self.wanted.victims_max as u64) as usize;
         let strata = groups.iter().map(|group| group.strata).chain([strata]).collect();
         let all_keys = self.limits.usage(strata).keys as usize;
@@ -250,6 +267,13 @@ impl<'a> VictimSearch<'a> {
         }
         self.charge(count, skipped);
         let (eligible, is_complete) = ((count * keys).div_ceil(all_keys.max(1)), count == all_keys);
-        Sample { candidates: candidates.into(), groups, eligible, is_complete, taken: 0 }
+        Sample {
+            candidates: candidates.into(),
+            groups,
+            eligible,
+            average_bytes,
+            is_complete,
+            taken: 0,
+        }
     }
 }

@@ -7,18 +7,20 @@ use super::protection::{Pool, Protection, ProtectionLimits};
 use super::search::{Chooser, Sample, VictimSearch, Wanted};
 use super::survey::Surveys;
 use super::{EvictionOrder, Victim};
-use crate::keyspace::Location;
 use crate::keyspace::classes::{EvictionClass, Strata};
-use crate::keyspace::locks::TOKEN_BYTES_MAX;
 use crate::level_1;
 use crate::state::State;
+use crate::types::value::ItemRef;
 
+/// Evicting a key of this size frees little, so it gets the benefit of the doubt.
+const SMALL_KEY_BYTES: u64 = 1024;
 /// A small key that expires within this time is probably a lease, a heartbeat or a rate limit.
-/// Evicting it would free little, and only a little earlier.
 const LEASE_MS: u64 = 60_000;
-/// At most one key in this many of a sample is kept for that reason, because a cache can consist of
-/// such keys.
-const KEYS_PER_LEASE: usize = 16;
+/// Small keys are kept only up to this fraction of a sample's bytes, because a cache can consist of them.
+const DOUBT_DIVISOR: u64 = 16;
+/// Keys with a TTL do not compete while they use at most this fraction of the limit. Otherwise, a burst
+/// of writes that makes a new group the largest would evict every session before that group.
+const SESSIONS_DIVISOR: u64 = 32;
 
 /// Returns keys with a total size of about `wanted.bytes`. Returns fewer if the sample has too few
 /// good ones.
@@ -36,7 +38,7 @@ pub(crate) fn find_victims(
         let mut search = search(ProtectionLimits::preferred(state));
         choose_victims(&mut search, surveys);
         // The keys of a group may have been deleted since it was found.
-        if search.has_none() && surveys.forget() {
+        if search.has_none() && surveys.retry() {
             choose_victims(&mut search, surveys);
         }
         victims = search.into_victims();
@@ -57,11 +59,20 @@ fn choose_victims(search: &mut VictimSearch<'_>, surveys: &mut Surveys) {
     let cache: [Strata; 3] = cache.map(|it| it.strata().iter().filter(is_evictable).collect());
     surveys.update(search);
     let competitors: Vec<_> = surveys.groups(search.limits()).filter(|it| it.competes).collect();
-    let mut sample = search.sample_by_policy(cache.into_iter().collect(), &competitors);
-    let mut leases = sample.eligible() / KEYS_PER_LEASE;
+    let mut strata = cache.into_iter().collect();
+    let (limit, cached) = (search.limits().limit, search.limits().usage(strata).bytes);
+    if !competitors.is_empty() && cached <= limit / SESSIONS_DIVISOR {
+        strata = Strata::NONE;
+    }
+    let mut sample = search.sample_by_policy(strata, &competitors);
+    let mut spared_bytes_max = sample.eligible_bytes() / DOUBT_DIVISOR;
     while let Some(location) = search.take_best(&mut sample, Protection::Evictable) {
-        if leases > 0 && is_lease(search, location) {
-            leases -= 1;
+        let item = search.state.keyspace.item(location);
+        if item.used_bytes() <= spared_bytes_max.min(SMALL_KEY_BYTES)
+            && may_be_in_use(search, &item)
+        {
+            spared_bytes_max -= item.used_bytes();
+            sample.discount_last();
         } else {
             search.add(location);
         }
@@ -97,10 +108,12 @@ fn take_all(search: &mut VictimSearch<'_>, mut sample: Sample<'_>, protection_ma
     }
 }
 
-fn is_lease(search: &VictimSearch<'_>, location: Location) -> bool {
-    let (state, item) = (search.state, search.state.keyspace.item(location));
-    item.record.expires_at <= state.stamp.time.0.saturating_add(LEASE_MS)
-        && item.used_bytes() <= TOKEN_BYTES_MAX as u64
+/// Returns whether a key may be in use although the policy ranks it as idle.
+fn may_be_in_use(search: &VictimSearch<'_>, item: &ItemRef<'_>) -> bool {
+    let (state, now) = (search.state, search.state.stamp.time.0);
+    let has_unknown_reads =
+        search.is_leader() && state.local.lru.may_miss_reads(item.record.modified_revision);
+    (item.record.expires_at <= now.saturating_add(LEASE_MS) || has_unknown_reads)
         && state.settings().protects_locks_and_queues()
         && state.settings().policy().order != EvictionOrder::SoonestDeadline
 }

@@ -27,6 +27,9 @@ const REPORT_BYTES: usize = 48;
 /// reports each key at most once per period. This value applies until the first eviction.
 const FIRST_REPORT_PERIOD_LOG2: u32 = 7;
 
+/// How long a new leader takes to see a read of each key that is in use.
+const LEARNING_MS: u64 = 10 * 60 * 1000;
+
 /// What the LRU word of a key records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum LruMode {
@@ -63,6 +66,8 @@ pub(crate) struct Lru {
     now_ms: Cell<u64>,
     /// The word of the keys that have not been used since they were loaded from a snapshot.
     snapshot_word: u32,
+    /// The revision and the time at which this node became the leader. It does not know all earlier reads.
+    leading_since: (u64, u64),
     /// The random number state for probabilistic LFU increments.
     rng: Cell<u64>,
     /// If set, reads do not count as uses (CLIENT NO-TOUCH).
@@ -93,6 +98,15 @@ impl Lru {
     /// snapshot.
     pub(crate) fn snapshot_score(&self) -> u64 {
         self.eviction_score(self.snapshot_word)
+    }
+
+    pub(crate) const fn start_leading(&mut self, revision: u64, now_ms: u64) {
+        self.leading_since = (revision, now_ms);
+    }
+
+    /// Returns whether a key that was last written at `revision` may be read more than its word shows.
+    pub(crate) const fn may_miss_reads(&self, revision: u64) -> bool {
+        revision <= self.leading_since.0 && self.now_ms.get() < self.leading_since.1 + LEARNING_MS
     }
 
     /// Sets whether the next read or request leaves the LRU words of the keys that it reads
