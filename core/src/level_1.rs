@@ -31,6 +31,11 @@ pub(crate) const fn evicts_by_use(level: u32) -> bool {
     level == FIRST_LEVEL
 }
 
+/// Whether a blocking pop is final before its reply has been sent, so that no list name is reserved.
+pub(crate) const fn pops_at_once(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
 /// A blocking pop marks at most this many of its keys as queues.
 pub(crate) const RECORDED_QUEUES_MAX: usize = 256;
 

@@ -3,7 +3,7 @@
 //! The record is a few atomic words that outlive the process (`os/apply_record.rs`). The watchdog
 //! thread reads them to report a request that does not finish. The next process reads them to
 //! recover from a request that kills the node (docs/decisions/crash-loops.md), and to tell its
-//! downtime from a step of the wall clock. A process can be killed between any two stores, and each
+//! downtime from a step of the wall clock. It also learns which jobs were sent (docs/decisions/pops.md). A process can be killed between any two stores, and each
 //! store since the last sync can be lost.
 
 use std::cell::Cell;
@@ -21,7 +21,7 @@ use steadfast_core::machine::StateMachine;
 use steadfast_replication::shell::shell_word;
 use steadfast_replication::types::{EarlierRuns, LogTimeReading};
 
-use crate::ports::Observer;
+use crate::ports::{Observer, PopProgress};
 
 /// Longer user names are truncated.
 const USER_BYTES_MAX: usize = 64;
@@ -47,7 +47,11 @@ const UNSEEN_FROM: usize = DIED_IN + 2;
 const CHECKSUM: usize = UNSEEN_FROM + 2;
 /// The three fields of a [`LogTimeReading`], and their checksum.
 const LOG_TIME: usize = CHECKSUM + 1;
-const WORDS: usize = LOG_TIME + 4;
+/// The last incarnation that has served, a checksum of it, and one that also covers the mount.
+const POPS_OWNER: usize = LOG_TIME + 4;
+/// The two fields of that incarnation's [`PopProgress`].
+const POPS: usize = POPS_OWNER + 3;
+const WORDS: usize = POPS + 2;
 const NUMBER_MASK: u64 = u32::MAX as u64;
 const NO_REQUEST: RequestPosition = RequestPosition { index: 0, number: 0 };
 
@@ -136,6 +140,8 @@ fn marked(seed: u64, RequestPosition { index, number }: RequestPosition) -> u64 
 pub trait RecordFile: Deref<Target = ApplyRecord> {
     /// Makes the record durable. Ends the process if that fails.
     fn sync(&self);
+    /// Returns a value that changes whenever the file can lose unsynced writes without a reboot.
+    fn mount_id(&self) -> Option<u64>;
 }
 
 /// An entry that is being applied, and the request in it.
@@ -215,6 +221,8 @@ pub struct ApplyTracker<R> {
     dir: PathBuf,
     /// The number of times that the node has started.
     run: Cell<u64>,
+    incarnation: Cell<u64>,
+    earlier_pops: Cell<Option<(u64, PopProgress)>>,
     /// The `MARK_SEED` of new entries, once the node serves clients.
     serving_seed: Cell<Option<u64>>,
     /// The highest index that the state has reached in this process.
@@ -237,6 +245,8 @@ impl<R: RecordFile> ApplyTracker<R> {
             identity,
             dir,
             run: Cell::new(0),
+            incarnation: Cell::new(0),
+            earlier_pops: Cell::new(None),
             serving_seed: Cell::new(None),
             applied: Cell::new(0),
             requests: Cell::new(0),
@@ -263,6 +273,36 @@ impl<R: RecordFile> ApplyTracker<R> {
         let [monotonic_ms, log_time_ms, slack_ms] = fields;
         (self.checksum(self.run.get().checked_sub(1)?, fields)? == checksum)
             .then_some(LogTimeReading { monotonic_ms, log_time_ms, slack_ms })
+    }
+
+    /// Returns the words from `POPS_OWNER` for an incarnation.
+    fn pops_owner(&self, incarnation: u64) -> [Option<u64>; 3] {
+        let mount = if is_injected(Canary::StalePopRecordTrusted) {
+            Some(0)
+        } else {
+            self.record.mount_id()
+        };
+        let with_mount = mount.and_then(|mount| self.checksum(incarnation, [3, mount, 0]));
+        [Some(incarnation), self.checksum(incarnation, [2, 0, 0]), with_mount]
+    }
+
+    /// An outdated `sent_through` is still true, but an outdated `popped_through` would repeat jobs.
+    fn read_pops(&self) -> Option<(u64, PopProgress)> {
+        let (record, incarnation) = (&self.record, self.record.get(POPS_OWNER));
+        let holds =
+            |at: usize| self.pops_owner(incarnation)[at] == Some(record.get(POPS_OWNER + at));
+        let popped_through = if holds(2) { record.get(POPS + 1) } else { u64::MAX };
+        holds(1)
+            .then(|| (incarnation, PopProgress { sent_through: record.get(POPS), popped_through }))
+    }
+
+    /// Makes this incarnation the owner of the words for pops. They belong to nobody while they change.
+    fn take_over_pops(&self) {
+        self.record.set(POPS_OWNER, 0);
+        self.pops_changed(PopProgress { sent_through: 0, popped_through: 0 });
+        for (at, word) in self.pops_owner(self.incarnation.get()).into_iter().enumerate().rev() {
+            self.record.set(POPS_OWNER + at, word.unwrap_or(0));
+        }
     }
 
     fn serving_seed_of(&self, run: u64) -> Option<u64> {
@@ -332,6 +372,7 @@ impl<R: RecordFile> ApplyTracker<R> {
 impl<R: RecordFile> Observer for ApplyTracker<R> {
     fn opened(&self, incarnation: u64) -> EarlierRuns {
         self.incarnation_raised(incarnation);
+        self.earlier_pops.set(self.read_pops());
         let (record, unseen_from) = (&self.record, self.read_unseen_from());
         let last = record.running_request();
         // Without a mark, the process was killed for another reason than its request.
@@ -356,7 +397,17 @@ impl<R: RecordFile> Observer for ApplyTracker<R> {
     }
 
     fn incarnation_raised(&self, incarnation: u64) {
+        self.incarnation.set(incarnation);
         self.run.set(incarnation >> 32);
+    }
+
+    fn pops_changed(&self, progress: PopProgress) {
+        self.record.set(POPS + 1, progress.popped_through);
+        self.record.set(POPS, progress.sent_through);
+    }
+
+    fn earlier_pops(&self) -> Option<(u64, PopProgress)> {
+        self.earlier_pops.get()
     }
 
     fn log_time_read(&self, reading: LogTimeReading) {
@@ -415,6 +466,7 @@ impl<R: RecordFile> Observer for ApplyTracker<R> {
         self.set_unseen_from(None);
         self.record.set(DIED_IN, 0);
         self.record.set(REPEATED_DEATHS, 0);
+        self.take_over_pops();
         self.record.sync();
         if let Some(ApplyPosition { index, .. }) = self.ended_at.take() {
             tracing::warn!("the node got past log entry {index} this time: do not skip it");
@@ -435,6 +487,7 @@ mod tests {
         cached: ApplyRecord,
         durable: std::cell::RefCell<ApplyRecord>,
         syncs: Cell<u64>,
+        mounts: Cell<u64>,
     }
 
     impl Pages {
@@ -443,6 +496,7 @@ mod tests {
         }
 
         fn lose_unsynced(&self) {
+            self.mounts.update(|count| count + 1);
             (0..WORDS).for_each(|word| self.cached.set(word, self.durable.borrow().get(word)));
         }
     }
@@ -458,6 +512,10 @@ mod tests {
     }
 
     impl RecordFile for TestFile<'_> {
+        fn mount_id(&self) -> Option<u64> {
+            Some(self.0.mounts.get())
+        }
+
         fn sync(&self) {
             self.0.write_back();
             self.0.syncs.set(self.0.syncs.get() + 1);
@@ -562,6 +620,22 @@ mod tests {
         start(&pages, 1, 7).0.log_time_read(reading);
         let found = [(2, 7), (3, 7), (4, 8)].map(|(run, boot)| start(&pages, run, boot).1.log_time);
         assert_eq!(found, [Some(reading), Some(reading), None]);
+    }
+
+    #[test]
+    fn pops_count_as_unsent_only_while_the_record_is_current() {
+        let (pages, progress) =
+            (Pages::default(), PopProgress { sent_through: 5, popped_through: 8 });
+        let tracker = serve(&pages, 1);
+        tracker.pops_changed(progress);
+        let found =
+            [(2, 7), (3, 7), (4, 8)].map(|(run, boot)| start(&pages, run, boot).0.earlier_pops());
+        assert_eq!(found, [Some((1 << 32, progress)), Some((1 << 32, progress)), None]);
+        pages.write_back();
+        tracker.pops_changed(PopProgress { sent_through: 9, popped_through: 9 });
+        pages.lose_unsynced();
+        let outdated = PopProgress { popped_through: u64::MAX, ..progress };
+        assert_eq!(start(&pages, 5, 7).0.earlier_pops(), Some((1 << 32, outdated)));
     }
 
     #[test]

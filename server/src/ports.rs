@@ -167,6 +167,22 @@ pub trait Observer {
     fn cancelled(&self, _requests: u64) {}
     /// A snapshot replaced the state.
     fn restored(&self, _machine: &StateMachine) {}
+    /// A reply with jobs is about to be written, or has been.
+    fn pops_changed(&self, _progress: PopProgress) {}
+    /// Returns the last incarnation that has served clients before this one, and what is certain about
+    /// its pops.
+    fn earlier_pops(&self) -> Option<(u64, PopProgress)> {
+        None
+    }
+}
+
+/// How far a process has come with the replies to its blocking pops, by the indexes of their entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PopProgress {
+    /// Up to this entry, it has sent each reply, or logged that it has not.
+    pub sent_through: u64,
+    /// It has sent no reply of a later entry.
+    pub popped_through: u64,
 }
 
 impl Observer for () {}
@@ -243,6 +259,14 @@ pub trait Listeners: Clone + 'static {
     /// loop.
     fn acceptor(&self, _listener: &Self::Listener) -> Acceptor<Self::Stream> {
         Box::new(|| Err(io::ErrorKind::WouldBlock.into()))
+    }
+    /// Returns whether the client has closed its side, even if the stream has not reported that yet.
+    fn has_peer_closed(_stream: &Self::Stream) -> bool {
+        false
+    }
+    /// Returns how many bytes of an unfinished write may reach the socket all the same.
+    fn unreported_bytes(_stream: &Self::Stream) -> usize {
+        0
     }
     /// Reads while a script blocks the event loop. Returns 0 at the end of the stream. The caller
     /// must wake the stream's task afterwards.

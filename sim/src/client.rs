@@ -25,7 +25,7 @@ use crate::check::client_cache::ClientCache;
 use crate::check::observer::Observations;
 use crate::check::shard::{Deployment, ShardObserver};
 use crate::plan::Layout;
-use crate::ports::net::ClientStream;
+use crate::ports::net::{ClientOutputs, ClientStream};
 use crate::trace::{Actor, EventKind, SharedTrace, readable, record_event};
 
 mod shard;
@@ -51,6 +51,8 @@ pub struct Recorder {
     pub observations: Vec<Rc<RefCell<Observations>>>,
     /// What the shards have applied about moves of slots.
     pub deployment: Rc<RefCell<Deployment>>,
+    /// What the nodes have written to their clients, if a workload needs it.
+    pub outputs: ClientOutputs,
     /// The event trace.
     pub trace: SharedTrace,
 }
@@ -66,7 +68,7 @@ impl Recorder {
         });
         let observations = observations.collect();
         let (history, trace) = (Rc::default(), SharedTrace::default());
-        Self { history, layout, observations, deployment, trace }
+        Self { history, layout, observations, deployment, outputs: ClientOutputs::default(), trace }
     }
 
     /// Returns the record of the group that `node` belongs to.
@@ -159,6 +161,11 @@ impl Client {
     pub fn disconnect(&mut self) {
         self.move_to(self.node);
         self.abandoned = None;
+    }
+
+    /// Returns whether any group waits for the report of a pop.
+    pub fn has_unconfirmed_pops(&self) -> bool {
+        self.recorder.observations.iter().any(|group| group.borrow().unconfirmed_pops > 0)
     }
 
     /// Makes the nodes report their final state from now on.

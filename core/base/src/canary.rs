@@ -79,6 +79,12 @@ pub enum Canary {
     PersistentKeysEvicted,
     /// Keys without a TTL are evicted although another group fills the memory.
     GroupsIgnored,
+    /// A blocking pop is final before its reply has been sent.
+    PopFinalAtOnce,
+    /// The jobs of a pop return if its node reports nothing.
+    UnreportedPopReturns,
+    /// A restarted node trusts its record of pops although the volume was mounted again.
+    StalePopRecordTrusted,
     /// The leader chooses the keys to evict without regard to reads.
     EvictionIgnoresReads,
     /// A pop does not record that its collection is a queue.

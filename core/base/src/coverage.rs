@@ -178,6 +178,8 @@ marks! {
     Evicted Common "evicted" "Keys were evicted because memory was full.";
     LockLikeEvicted Designed "lock-like-evicted" "Lock-like keys exceeded their share of memory, and one was evicted.";
     PersistentKeyEvicted Designed "persistent-key-evicted" "Keys without a TTL exceeded their share of memory, and one was evicted.";
+    UnsentJobReturned Designed "unsent-job-returned" "The reply to a blocking pop was never sent, and its job returned to the queue.";
+    JobSetAside Designed "job-set-aside" "A job was set aside, because it may have been delivered.";
     RoomRequested Designed "room-requested" "A node asked the leader to evict keys for a large request or reply.";
     NothingToEvict Designed "nothing-to-evict" "Memory was full, and no key could be evicted.";
     OverBudget Designed "over-budget" "A request exceeded its memory budget and was rolled back.";

@@ -15,6 +15,9 @@ use crate::base::cost::Work;
 use crate::base::stamp::NEVER;
 use crate::types::value::{CollectionRef, ItemRef, KeyRole, TypeName};
 
+/// Ends the name of a list of jobs that may have been delivered (`state/tables/set_aside.rs`).
+pub const SET_ASIDE_SUFFIX: &[u8] = b":steadfast:unconfirmed";
+
 /// The kinds of keys that eviction tells apart. A *collection* is a list, sorted set or stream
 /// without a TTL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -205,8 +208,8 @@ pub(crate) struct ClassRules {
     pub(crate) requires_ttl: bool,
     /// Set by `evict-protect no`.
     pub(crate) protects_only_names: bool,
-    /// Set at level 1, where a key stays lock-like without its TTL.
-    pub(crate) has_untimed_locks: bool,
+    /// At level 1, a key stays lock-like without its TTL, and no name is reserved.
+    pub(crate) is_level_1: bool,
     pub(crate) names: Vec<ProtectedName>,
 }
 
@@ -220,7 +223,7 @@ impl ClassRules {
     #[inline(always)]
     #[allow(clippy::inline_always)] // runs on every write, and usually returns at once
     pub(super) fn lock_like(&self, item: &ItemRef<'_>) -> Option<LockLike> {
-        LockLike::of(item).filter(|_| item.record.expires_at != NEVER || self.has_untimed_locks)
+        LockLike::of(item).filter(|_| item.record.expires_at != NEVER || self.is_level_1)
     }
 
     /// Returns the class of an item in database `db`, and charges the pattern matching to `work`.
@@ -232,6 +235,11 @@ impl ClassRules {
             || db == STAGING_DB
             || record.role == Some(KeyRole::FAIR_LOCK) && !is_injected(Canary::FairLockEvicted)
             || !self.names.is_empty() && self.is_named(db, *item, work)
+        {
+            EvictionClass::Protected
+        } else if record.value.type_name() == TypeName::List
+            && item.key.ends_with(SET_ASIDE_SUFFIX)
+            && !self.is_level_1
         {
             EvictionClass::Protected
         } else if self.protects_only_names {

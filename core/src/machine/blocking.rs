@@ -12,6 +12,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::handler::run_handler;
+use super::pops::keep_jobs;
 use super::reports::{deliver, report_touched};
 use super::waiters::{send_outcome, to_waiter_time};
 use super::{Executor, Invocation, Outcome};
@@ -28,7 +29,7 @@ use crate::spec::AwaitedKeys;
 use crate::state::State;
 use crate::state::departures::{is_waiter_reachable, next_lock_waiter};
 use crate::state::ready::signal_all;
-use crate::state::tables::sessions::{record_waiter_result, result_of};
+use crate::state::tables::sessions::{record_waiter_result, result_of, session_of_waiter};
 use crate::state::users::{authorize, needs_acl_check};
 use crate::txn::{Blocking, Handler, View};
 use crate::types::value::TypeName;
@@ -138,6 +139,7 @@ impl Executor<'_> {
                 .unwrap_or_else(|rejection| Err(rejection.into_error())),
         };
         self.state.local.stats.reset_lookups(lookups); // the first run has counted them
+        let popped = self.state.request.popped.take();
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
             // The next entry starts with the first waiter again, so this one must make progress.
@@ -162,6 +164,10 @@ impl Executor<'_> {
             || matches!(spec.handler, Handler::Block { awaits: AwaitedKeys::First, .. })
         {
             self.state.waiters_mut().remove(waiter_id);
+        }
+        if let Some(list) = popped {
+            let session = session_of_waiter(self.state, waiter_id);
+            keep_jobs(self.state, (source, list), &reply, session, self.sink);
         }
         record_waiter_result(self.state, waiter_id, |state| {
             result_of(state, source, revision, &reply)

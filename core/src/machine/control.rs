@@ -62,11 +62,14 @@ pub enum Control {
     /// Makes all later fencing tokens of this shard higher than this revision of another shard.
     #[prost(uint64, tag = "14")]
     RaiseRevision(u64),
+    /// Reports what has become of the replies to the node's blocking pops.
+    #[prost(message, tag = "15")]
+    ReportPops(PopReport),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct ControlMessage {
-    #[prost(oneof = "Control", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "Control", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     control: Option<Control>,
 }
 
@@ -103,6 +106,7 @@ impl fmt::Display for Control {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Evict(_) => f.write_str("evict keys"),
+            Self::ReportPops(_) => f.write_str("report which jobs were sent"),
             Self::ReportReads(_) => f.write_str("report reads"),
             Self::MakeRoom(bytes) => write!(f, "make room for {bytes} bytes"),
             Self::SetCapacity(capacity) => {
@@ -164,6 +168,23 @@ impl KeyList {
         let pairs = self.lengths.iter().zip(&self.values);
         pairs.map_while(move |(length, value)| Some((names.split_off(..*length as usize)?, *value)))
     }
+}
+
+/// The arguments of [`Control::ReportPops`]. Each list has [request numbers](super::request_number).
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PopReport {
+    /// The incarnation that has logged the pops.
+    #[prost(uint64, tag = "1")]
+    pub incarnation: u64,
+    /// The whole reply was written to the socket, so the pop is final.
+    #[prost(uint64, repeated, tag = "2")]
+    pub sent: Vec<u64>,
+    /// The whole reply has not been written and never will be, so the jobs return.
+    #[prost(uint64, repeated, tag = "3")]
+    pub unsent: Vec<u64>,
+    /// The node cannot tell, so the jobs are set aside.
+    #[prost(uint64, repeated, tag = "4")]
+    pub unknown: Vec<u64>,
 }
 
 /// The arguments of [`Control::SetCapacity`].

@@ -2,11 +2,13 @@
 
 use super::control::{Capacity, Control, StartConfig};
 use super::eviction::{evict, make_room, merge_read_reports};
+use super::pops::apply_report;
 use super::start_config::apply_start_config;
 use super::{Executor, Outcome, Sink, shard};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::entry::RequestBody;
+use crate::level_1;
 use crate::shard::Rejection;
 use crate::state::State;
 
@@ -51,6 +53,10 @@ impl Executor<'_> {
                 merge_read_reports(self.state, &keys);
                 Ok(())
             }
+            Some(Control::ReportPops(report)) if !level_1::pops_at_once(self.state.level) => {
+                apply_report(self.state, node, &report, self.sink);
+                Ok(())
+            }
             Some(Control::MakeRoom(bytes)) => {
                 make_room(self.state, node, bytes);
                 Ok(())
@@ -69,9 +75,13 @@ impl Executor<'_> {
             }
             Some(Control::Configure(config)) => configure(self.state, node, config, self.sink),
             // `check_once` answers every `Settle` that has a session.
-            Some(Control::Evict(_) | Control::ReportReads(_) | Control::Settle(_)) | None => {
-                Err(ReplyError::SYNTAX)
-            }
+            Some(
+                Control::Evict(_)
+                | Control::ReportReads(_)
+                | Control::ReportPops(_)
+                | Control::Settle(_),
+            )
+            | None => Err(ReplyError::SYNTAX),
         };
         Ok(Outcome::Reply(result.map_or_else(Reply::Error, |()| Reply::Ok)))
     }

@@ -2,6 +2,7 @@
 
 use super::Sink;
 use super::jobs::return_jobs_of;
+use super::pops::await_reports;
 use super::waiters::{cancel_waiters, end_waiter};
 use crate::base::canary::{Canary, is_injected};
 use crate::entry::UnblockMode;
@@ -65,6 +66,9 @@ fn return_jobs(state: &mut State, node: u64, gone: Gone, sink: &mut dyn Sink) {
             return_jobs_of(state, node, Some(client), sink);
         }
         Gone::Process if is_injected(Canary::JobsKeptAfterRestart) => {}
-        Gone::Process | Gone::Session { .. } => return_jobs_of(state, node, None, sink),
+        Gone::Process | Gone::Session { .. } => {
+            await_reports(state, node, sink);
+            return_jobs_of(state, node, None, sink);
+        }
     }
 }

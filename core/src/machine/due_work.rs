@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::jobs::return_overdue_jobs;
+use super::pops::end_overdue_pops;
 use super::reports::report_changes;
 use super::waiters::{time_out_waiters, wake_waiters};
 use super::{Executor, Sink};
@@ -31,6 +32,7 @@ impl Executor<'_> {
             self.set_center();
             restore_deadlines(self.state);
             return_overdue_jobs(self.state, self.sink);
+            end_overdue_pops(self.state, self.sink);
         }
         self.serve_and_deliver(); // an expired key unblocks some waiters
     }

@@ -35,6 +35,8 @@ pub struct MemoryStats {
     pub once_sessions: u64,
     /// Jobs that were popped from a queue and not acknowledged yet, across all nodes.
     pub pending_jobs: u64,
+    /// Blocking pops whose replies are not known to have been sent.
+    pub unconfirmed_pops: u64,
 }
 
 impl StateMachine {
@@ -86,6 +88,7 @@ impl StateMachine {
             timed_requests: timed_requests as u64,
             once_sessions: self.state.tables.get(TableId::Sessions).len() as u64,
             pending_jobs: self.state.tables.get(TableId::PendingJobs).len() as u64,
+            unconfirmed_pops: self.state.tables.get(TableId::Pops).len() as u64,
         }
     }
 

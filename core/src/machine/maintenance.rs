@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::departures::{Gone, remove_clients};
 use super::jobs::return_and_report;
+use super::pops::end_all_pops;
 use super::{Sink, StateMachine};
 use crate::base::stamp::Stamp;
 use crate::snapshot::{self, SnapshotDecoder, SnapshotError};
@@ -89,7 +90,7 @@ impl StateMachine {
     /// Turns this state into the initial state of a new cluster. Keys, scripts, functions, users
     /// and settings are kept. The old members are removed, along with their blocked clients,
     /// subscriptions, partially received requests and memory limits. Pending jobs go back to their
-    /// queues. A shard is detached from its deployment.
+    /// queues, and unconfirmed pops are set aside. A shard is detached from its deployment.
     ///
     /// `newest_stamp` is the latest known stamp of the old cluster, even if its entry was not
     /// applied here. Log time and fencing tokens continue from this stamp. The stamp's wall offset
@@ -102,6 +103,7 @@ impl StateMachine {
         sink: &mut dyn Sink,
     ) {
         self.return_all_jobs(sink);
+        end_all_pops(&mut self.state, sink);
         for node in self.state.gateways_mut().clear() {
             remove_clients(&mut self.state, node, Gone::Process, sink);
         }

@@ -32,6 +32,7 @@ mod local_memory;
 mod maintenance;
 mod min_replicas;
 mod once;
+mod pops;
 mod reads;
 mod releases;
 mod reports;
@@ -57,6 +58,9 @@ pub use request_memory::{RequestMemory, may_fit};
 
 use alloc::vec::Vec;
 use core::ops::Deref;
+
+pub use crate::keyspace::classes::SET_ASIDE_SUFFIX;
+pub use crate::state::tables::pops::{PopId, REPORT_WAIT_MS, request_number};
 
 use deferred::Deferred;
 use local_memory::LocalMemory;
@@ -135,6 +139,9 @@ pub trait Sink {
         _error: &ReplyError,
     ) {
     }
+    /// Called before the reply to a local client's blocking pop. The gateway must report what becomes of
+    /// that reply, with [`control::Control::ReportPops`].
+    fn popped(&mut self, _pop: PopId) {}
     /// Receives the outcome of a request that was blocked.
     fn served(&mut self, _sequence: u64, _position: u32, _outcome: Outcome<'_>) {}
     /// Called when a local subscriber has missed messages. This happens when its gateway's session

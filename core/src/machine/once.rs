@@ -19,6 +19,7 @@ use crate::entry::{OnceId, Request};
 use crate::state::State;
 use crate::state::pubsub::Subscriber;
 use crate::state::tables::jobs::{move_job, pending_job};
+use crate::state::tables::pops::confirm_retried;
 use crate::state::tables::sessions::{
     LastRequest, RequestResult, can_add_session, last_request, record_request, renew_session,
     session_key,
@@ -62,7 +63,7 @@ fn user_of<'e>(request: &Request<'e>) -> &'e [u8] {
     request.principal.map_or(DEFAULT, |principal| principal.user)
 }
 
-fn session_of(request: &Request<'_>, id: OnceId<'_>) -> Vec<u8> {
+pub(super) fn session_of(request: &Request<'_>, id: OnceId<'_>) -> Vec<u8> {
     session_key(user_of(request), id.session)
 }
 
@@ -115,7 +116,11 @@ pub(super) fn check_once(
                 {
                     return fail(NUMBER_REUSED);
                 }
-                RequestResult::Replied(reply) if is_retry => Some(reply.into_owned()),
+                RequestResult::Replied(reply) if is_retry => {
+                    let reply = reply.into_owned();
+                    confirm_retried(state, &session, id.number);
+                    Some(reply)
+                }
                 RequestResult::ReplyDiscarded if is_retry => Some(Reply::Error(REPLY_DISCARDED)),
                 RequestResult::ReplyErased if is_injected(Canary::OnceErasedRequestRuns) => None,
                 RequestResult::ReplyErased if is_retry => Some(Reply::Error(REPLY_ERASED)),

@@ -14,7 +14,8 @@ use super::eviction::check_memory_limit;
 use super::handler::{AbortReason, run_handler};
 use super::local_memory::within_read_budget;
 use super::min_replicas::check_replicas;
-use super::once::{check_once, record_once};
+use super::once::{check_once, record_once, session_of};
+use super::pops::keep_jobs;
 use super::reads::ReadContext;
 use super::reports::report_command;
 use super::script_reads::{ScriptRead, is_logged_read};
@@ -87,6 +88,12 @@ impl Executor<'_> {
         self.state.request.slot = slot;
         let status = self.run_unless_rejected(request, context, argv);
         self.state.request.slot = None;
+        if let Some(list) = self.state.request.popped.take()
+            && let RequestStatus::Outcome(Outcome::Reply(reply)) = &status
+        {
+            let session = request.once.map(|id| (session_of(request, id), id.number));
+            keep_jobs(self.state, (context.source, list), reply, session, self.sink);
+        }
         if let Some(id) = request.once {
             let result = match &status {
                 RequestStatus::Outcome(Outcome::Reply(reply)) => {

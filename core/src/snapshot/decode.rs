@@ -445,6 +445,8 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
             | TableId::Batches
             | TableId::QueueNames
             | TableId::JobSessions
+            | TableId::Pops
+            | TableId::SetAsideLists
             | TableId::SuspendedClients,
             Some(_),
         ) => return Ok(()),

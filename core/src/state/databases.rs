@@ -8,6 +8,8 @@ use super::ready::signal_all;
 use super::tables::feeds::{feed_marker, holds_data};
 use super::tables::indexes::{drop_indexes, restart_indexes};
 use super::tables::jobs::{drop_jobs, pending_jobs};
+use super::tables::pops::drop_pops;
+use super::tables::set_aside::forget_deleted_lists;
 use super::tables::shards::raise_version;
 use crate::base::key_hash::SLOTS;
 use crate::keyspace::Location;
@@ -21,6 +23,8 @@ pub(crate) fn flush_database(state: &mut State, db: usize) {
     }
     state.flush_keys(db, holds_data(state, db));
     drop_jobs(state, Some(db));
+    drop_pops(state, Some(db));
+    forget_deleted_lists(state);
     feed_marker(state, Some(db), "flush");
 }
 
@@ -34,6 +38,8 @@ pub(crate) fn flush_all(state: &mut State) {
     let in_use: BTreeSet<usize> = state.keyspace.databases().in_use().chain(with_jobs).collect();
     in_use.into_iter().for_each(|db| state.flush_keys(db, holds_data(state, db)));
     drop_jobs(state, None);
+    drop_pops(state, None);
+    forget_deleted_lists(state);
     feed_marker(state, None, "flush");
 }
 

@@ -25,7 +25,7 @@ pub mod pubsub;
 pub(crate) mod purge;
 pub(crate) mod ready;
 mod replicated;
-mod request;
+pub(crate) mod request;
 pub(crate) mod scripts;
 pub mod scrub;
 pub mod settings;

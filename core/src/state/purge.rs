@@ -4,6 +4,7 @@
 use super::State;
 use super::databases::visit_keys;
 use super::tables::sessions::purge_replies;
+use super::tables::set_aside::forget_deleted_lists;
 use crate::keyspace::Location;
 use crate::level_1;
 use crate::types::Stream;
@@ -12,6 +13,8 @@ use crate::types::value::CollectionVariant;
 /// Purges the state between two requests.
 pub(crate) fn purge(state: &mut State) {
     purge_replies(state);
+    forget_deleted_lists(state);
+    state.commit();
     if !level_1::keeps_stream_names(state.level) {
         visit_keys(state, purge_field_names);
     }

@@ -23,6 +23,8 @@ pub(crate) struct RequestState {
     pub(crate) is_script_exhausted: bool,
     /// On a shard, the slot of the keys that the running transaction names.
     pub(crate) slot: Option<u16>,
+    /// Set by a blocking pop outside a transaction. It counts only if its request replies with jobs.
+    pub(crate) popped: Option<PoppedList>,
     /// The most memory that work between requests has needed for one item.
     due_bytes: usize,
 }
@@ -43,4 +45,14 @@ impl RequestState {
     pub(crate) fn take_due_bytes(&mut self) -> u64 {
         core::mem::take(&mut self.due_bytes) as u64
     }
+}
+
+/// What a blocking pop records about its list, besides the key and the jobs in its reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PoppedList {
+    pub(crate) db: usize,
+    pub(crate) end: crate::types::ListEnd,
+    pub(crate) expires_at: u64,
+    /// Set if a queue rule has made the job pending.
+    pub(crate) is_pending: bool,
 }

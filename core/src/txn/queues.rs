@@ -7,6 +7,7 @@ use crate::base::canary::{Canary, is_injected};
 use crate::base::error::Result;
 use crate::base::key_hash::slot_of;
 use crate::level_1;
+use crate::state::request::PoppedList;
 use crate::state::tables::feeds::{Feed, all_feeds, define_feed, delete_feed};
 use crate::state::tables::jobs::{PendingJob, add_pending_job, jobs_of, pending_job, pending_jobs};
 use crate::state::tables::queue_names::{NAMES_MAX, add_queue_name, is_new_queue_name};
@@ -131,6 +132,19 @@ impl Txn<'_> {
         }
     }
 
+    /// Records that a blocking pop takes its jobs from the first of `keys` that exists, so that they can
+    /// return if the reply is never sent. A pop in a transaction or a script is final.
+    #[inline]
+    pub(crate) fn begin_blocking_pop(&mut self, keys: &[&[u8]], end: ListEnd) {
+        if self.is_top_level && !level_1::pops_at_once(self.state.level) {
+            let (db, now) = (self.db, self.now.0);
+            let list = keys.iter().find_map(|key| self.state.keyspace.live(db, key, now));
+            let expires_at = list.map(|(_, item)| item.record.expires_at);
+            self.state.request.popped =
+                expires_at.map(|expires_at| PoppedList { db, end, expires_at, is_pending: false });
+        }
+    }
+
     /// Makes a popped element the calling client's pending job, if a queue rule covers `key`. A pop
     /// in a transaction or a script is final.
     ///
@@ -146,6 +160,7 @@ impl Txn<'_> {
         };
         self.state.budget().reserve(key.len() + element.len())?;
         self.acknowledge_job();
+        self.state.request.popped.iter_mut().for_each(|it| it.is_pending = true);
         add_pending_job(self.state, self.caller, (self.db, key, end), element, timeout_ms);
         Ok(())
     }

@@ -32,6 +32,7 @@ mod memory;
 mod min_replicas;
 mod no_ops;
 mod once;
+mod pops;
 mod programs;
 mod properties;
 mod pubsub;

@@ -779,3 +779,15 @@ fn plan_does_not_move_a_returned_slot_again() {
     freeze(&mut b).complete(&mut b, &mut a);
     assert_eq!(run_plan(&mut a, &mut b), 0);
 }
+
+#[test]
+fn unconfirmed_job_is_set_aside_on_the_source_of_its_slot() {
+    let (mut source, mut target) = shards();
+    source.query("RPUSH b sent unsent queued");
+    let [sent, unsent] = [(); 2].map(|()| source.send(local(1), "BLPOP b 0").pops);
+    move_slot(&mut source, &mut target);
+    crate::pops::report(&mut source, [&sent, &unsent, &[]]);
+    assert_eq!(target.query("LRANGE b 0 -1"), "[queued]");
+    let list = source.query("KEYS {*}b:steadfast:unconfirmed");
+    assert_eq!(source.query(&format!("LRANGE {} 0 -1", list.trim_matches(['[', ']']))), "[unsent]");
+}

@@ -153,6 +153,8 @@ pub struct Recorded {
     pub kept: Vec<Vec<u8>>,
     /// The replies to blocked requests, in order.
     pub served: Vec<(u64, u32, String)>,
+    /// The request numbers of the pops that the gateway must report.
+    pub pops: Vec<u64>,
     /// Clients whose subscriptions ended because their gateway's session expired.
     pub unsubscribed: Vec<u64>,
     /// The keys that each request accessed, with its client. Empty unless key tracking is enabled.
@@ -193,6 +195,10 @@ impl Sink for Recorded {
 
     fn keep_request(&mut self, encoded: &[u8]) {
         self.kept.push(encoded.to_vec());
+    }
+
+    fn popped(&mut self, pop: steadfast_core::machine::PopId) {
+        self.pops.push(pop.request);
     }
 
     fn blocked(&mut self, sequence: u64, position: u32) {

@@ -10,6 +10,7 @@ pub(crate) mod dump;
 mod exec_plan;
 pub(crate) mod login;
 pub(crate) mod packed;
+pub(crate) mod pops;
 mod registry;
 mod reply_queue;
 mod sentinel_events;

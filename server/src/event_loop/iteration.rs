@@ -176,6 +176,7 @@ impl EventLoop {
         self.replica.begin_read_round();
         self.replica.send_queued_tick();
         if self.replica.may_send_proposals(&self.front) && !self.replica.keeps_batch_open() {
+            self.replica.report_pops(&self.front, self.replica.proposals().has_waiting());
             self.replica.update_room(&self.front);
             if self.replica.writes_await_background_work(self.config())
                 || self.evictor.evict_if_needed(&mut self.replica, &self.front)
@@ -296,7 +297,8 @@ impl EventLoop {
             return;
         }
         self.replica.return_jobs(&self.front.env, Duration::MAX);
-        if !self.replica.has_requests_to_finish()
+        if !self.replica.finish_pops(&self.front)
+            && !self.replica.has_requests_to_finish()
             && !self.rdb_saves.delays_shutdown(&mut self.replica, &self.front)
             && !self.replica.awaits_last_snapshot(&self.front)
         {

@@ -83,6 +83,9 @@ impl EventLoop {
         self.expire_memory_waits(waited);
         self.poll_deferred_commands(true);
         self.replica.return_jobs(&self.front.env, now);
+        if !self.front.lifecycle.is_closing() {
+            self.replica.report_pops(&self.front, false);
+        }
         self.replica.forget_failed_subscriptions(&self.front.env, &self.front.clients);
         self.front.clients.expire_pause(self.front.env.now());
         self.run_ready_reads();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
+use steadfast_core::machine::SET_ASIDE_SUFFIX;
 use steadfast_core::shard::ShardState;
 use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::membership::bootstrap::ExclusionReason;
@@ -277,6 +278,16 @@ fn state_warnings(node: NodeView<'_>) -> Vec<Problem> {
                 "memory is full, and keys without a TTL are being evicted: {keys}. To keep them, \
                  set `maxmemory-policy volatile-lru`, name them in `evict-protect-keys`, or add \
                  memory. If they are cache entries, give them a TTL, or set `evict-warning no`"
+            ),
+        );
+    }
+    if let jobs @ 1.. = machine.set_aside_jobs() {
+        warn(
+            "jobs-set-aside",
+            &format!(
+                "{jobs} job(s) may or may not have reached a worker, and are kept in the lists \"*{}\". \
+                 Move those that have not run back to their queues with LMOVE, and delete the others",
+                SET_ASIDE_SUFFIX.escape_ascii()
             ),
         );
     }

@@ -78,6 +78,9 @@ pub(super) fn clients(
     out.put("total_blocking_keys_on_nokey", stats.wake_on_delete_keys);
     out.put("once_sessions", stats.once_sessions);
     out.put("queue_pending_jobs", stats.pending_jobs);
+    out.put("queue_unconfirmed_pops", stats.unconfirmed_pops);
+    out.put("queue_set_aside_jobs", node.machine().set_aside_jobs());
+    out.put("queue_dropped_jobs", node.machine().statistics().dropped_jobs);
 }
 
 pub(super) fn replication(

@@ -29,6 +29,7 @@ static MAPPING: OnceLock<(usize, fs::File)> = OnceLock::new();
 /// The apply record of this process.
 pub struct MappedRecord {
     record: &'static ApplyRecord,
+    mount_id: Option<u64>,
 }
 
 impl MappedRecord {
@@ -48,6 +49,10 @@ impl Deref for MappedRecord {
 }
 
 impl RecordFile for MappedRecord {
+    fn mount_id(&self) -> Option<u64> {
+        self.mount_id
+    }
+
     fn sync(&self) {
         let Some((_, file)) = MAPPING.get() else { return };
         let address = ptr::from_ref(self.record).cast_mut().cast();
@@ -81,7 +86,7 @@ pub fn open_apply_record(dir: Option<&Path>) -> (MappedRecord, Option<u64>) {
             ),
         }
     }
-    (MappedRecord { record: Box::leak(Box::default()) }, None)
+    (MappedRecord { record: Box::leak(Box::default()), mount_id: None }, None)
 }
 
 fn map(dir: &Path, path: &Path) -> io::Result<MappedRecord> {
@@ -91,9 +96,12 @@ fn map(dir: &Path, path: &Path) -> io::Result<MappedRecord> {
     }
     let mut file = private_file().read(true).create(true).truncate(false).open(path)?;
     if file.metadata()?.len() != FILE_BYTES as u64 {
+        // The record of an earlier release has fewer words.
+        let mut bytes = fs::read(path)?;
+        bytes.resize(FILE_BYTES, 0);
         file.set_len(0)?;
         platform::disable_copy_on_write(&file);
-        file.write_all(&[0; FILE_BYTES])?;
+        file.write_all(&bytes)?;
     }
     let access = ProtFlags::READ | ProtFlags::WRITE;
     // SAFETY: the kernel chooses an unused, page-aligned address, and the mapping is never removed.
@@ -103,8 +111,10 @@ fn map(dir: &Path, path: &Path) -> io::Result<MappedRecord> {
         let address = mmap(ptr::null_mut(), FILE_BYTES, access, MapFlags::SHARED, &file, 0)?;
         &*address.cast::<ApplyRecord>()
     };
+    // A page that could not be written back may be outdated.
+    let mount_id = file.sync_data().ok().and_then(|()| platform::mount_id(path));
     MAPPING.get_or_init(|| (ptr::from_ref(record).expose_provenance(), file));
-    Ok(MappedRecord { record })
+    Ok(MappedRecord { record, mount_id })
 }
 
 /// Handles a SIGBUS at `address`, which a full Btrfs or a truncated file causes. If the address is in the

@@ -137,6 +137,17 @@ impl Listeners for ClientNet {
         }
     }
 
+    fn has_peer_closed(stream: &ClientStream) -> bool {
+        match stream {
+            ClientStream::Unix(stream) => direct::has_peer_closed(stream.as_fd()),
+            _ => stream.tcp().is_some_and(|stream| direct::has_peer_closed(stream.as_fd())),
+        }
+    }
+
+    fn unreported_bytes(stream: &ClientStream) -> usize {
+        if let ClientStream::Tls(stream) = stream { stream.buffered } else { 0 }
+    }
+
     fn read_now(&self, stream: &mut ClientStream, buffer: &mut [u8]) -> io::Result<usize> {
         match stream {
             ClientStream::Tcp(stream) => RawSocket(stream.as_fd()).read(buffer),
@@ -332,12 +343,15 @@ impl ClientTlsStream {
         let buffered = self.buffered;
         let stream = ready!(self.ready(context))?;
         let taken = match buffered {
-            0 => ready!(Pin::new(&mut *stream).poll_write(context, bytes))?,
-            buffered => buffered,
+            0 => ready!(Pin::new(&mut *stream).poll_write(context, bytes)),
+            buffered => Ok(buffered),
         };
         let flushed = Pin::new(stream).poll_flush(context);
-        self.buffered = if flushed.is_pending() { taken } else { 0 };
+        // An error does not say how much has left before it.
+        self.buffered = *taken.as_ref().unwrap_or(&bytes.len());
+        let taken = taken?;
         ready!(flushed)?;
+        self.buffered = 0;
         Poll::Ready(Ok(taken.min(bytes.len())))
     }
 }

@@ -12,7 +12,7 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::Request;
-use steadfast_core::machine::{ExecutedCommand, Outcome, Sink, StateMachine};
+use steadfast_core::machine::{ExecutedCommand, Outcome, PopId, Sink, StateMachine};
 use steadfast_core::shard::Rejection;
 use steadfast_core::spec::CommandSpec;
 use steadfast_core::state::local::tracking::TrackedKeys;
@@ -31,6 +31,7 @@ use super::early_messages::EarlyMessages;
 use super::publish::{Publisher, WaitingPublishes, message_sender};
 use super::writes::{AwaitedReplies, RefusedRequest, RequestFlags};
 use super::{Origin, Proposals, Replica};
+use crate::client::pops::{OpenPop, PopLedger};
 use crate::client::session::Session;
 use crate::client::{Client, Clients, ExecPlan, ReplyTo};
 use crate::config::limits::{OutputLimit, OutputLimits};
@@ -117,6 +118,8 @@ impl Replica {
             proposals: &mut self.proposals,
             awaited: &mut self.awaited,
             blocked: &mut self.blocked,
+            ledger: &self.pops.ledger,
+            pop: None,
             early_messages: &mut self.early_messages,
             running_client: None,
             transactions: &mut self.transactions,
@@ -282,6 +285,9 @@ struct ClientSink<'a, 'c> {
     proposals: &'a mut Proposals<ReplyTo>,
     awaited: &'a mut AwaitedReplies,
     blocked: &'a mut BlockedRequests,
+    ledger: &'a Rc<PopLedger>,
+    /// The pop whose jobs are in the next reply.
+    pop: Option<OpenPop>,
     early_messages: &'a mut EarlyMessages,
     /// The client of the running request. Client ids are unique in the cluster.
     running_client: Option<u64>,
@@ -353,7 +359,12 @@ impl ClientSink<'_, '_> {
     #[inline]
     fn send_outcome(&mut self, to: &ReplyTo, outcome: &Outcome<'_>, flags: RequestFlags) {
         match outcome {
-            Outcome::Reply(reply) => to.send(self.cx.clients, reply),
+            Outcome::Reply(reply) => {
+                if let Some(pop) = self.pop.take().filter(|_| !to.client.is_closed()) {
+                    to.client.replies.borrow_mut().add_pop(to.ticket, pop);
+                }
+                to.send(self.cx.clients, reply);
+            }
             Outcome::NotServed(slot) => self.refuse(to, *slot, flags),
             Outcome::TooLate | Outcome::SessionExpired | Outcome::StepFailed(_) => {
                 to.close_without_reply();
@@ -507,6 +518,7 @@ impl Sink for ClientSink<'_, '_> {
 
     fn reply(&mut self, sequence: u64, position: u32, outcome: Outcome<'_>) {
         let reader = self.send_reply(sequence, position, outcome);
+        self.pop = None;
         self.finish_tracking(reader);
     }
 
@@ -537,7 +549,12 @@ impl Sink for ClientSink<'_, '_> {
             self.kept_request = encoded;
             self.send_outcome(&to, &outcome, flags);
         }
+        self.pop = None;
         self.finish_tracking(reader);
+    }
+
+    fn popped(&mut self, pop: PopId) {
+        self.pop = self.ledger.open(pop);
     }
 
     fn messages_lost(&mut self, subscriber: Subscriber) {

@@ -22,6 +22,7 @@ mod early_messages;
 mod evicted_prefixes;
 mod eviction;
 mod loading;
+mod pops;
 mod proposals;
 mod publish;
 mod raft;
@@ -66,6 +67,7 @@ pub(crate) use writes::RefusedRequest;
 use blocked::BlockedRequests;
 use early_messages::EarlyMessages;
 use evicted_prefixes::EvictedPrefixes;
+use pops::PopReports;
 use publish::WaitingPublishes;
 use reads::PendingReads;
 use snapshot::Snapshots;
@@ -97,6 +99,7 @@ pub(crate) struct Replica {
     /// The sequence number of the last `Control::MakeRoom`.
     room_sequence: u64,
     evicted_prefixes: EvictedPrefixes,
+    pops: PopReports,
     awaited: AwaitedReplies,
     progress: StallTracker,
     reads: PendingReads,
@@ -127,6 +130,7 @@ impl Replica {
         let machine = StateMachine::new().with_supported_level(env.config().semantics_level);
         Self {
             machine: machine.expect("a new state is at the first semantics level"),
+            pops: PopReports::new(&observer),
             observer,
             skipped,
             expected_digests,

@@ -27,8 +27,8 @@ pub(crate) struct Startup {
     is_configured: bool,
     /// Whether a command has saved or loaded a file since the start record was last updated.
     is_refresh_due: bool,
-    /// Whether the statistics of the replayed log have been dropped.
-    has_reset_statistics: bool,
+    /// Whether the steps that follow the replay of the log have run.
+    has_replayed: bool,
     /// Whether this node has proposed to make its group a shard.
     has_proposed_shard: bool,
     /// Whether it has logged that the group is not new, and so is not a shard yet.
@@ -68,8 +68,9 @@ impl Startup {
             return false;
         }
         replica.observer.serving();
-        if !std::mem::replace(&mut self.has_reset_statistics, true) {
+        if !std::mem::replace(&mut self.has_replayed, true) {
             replica.machine.reset_replayed_statistics();
+            replica.report_earlier_pops();
         }
         if matches!(self.shared_changes, SharedChanges::Due(_) | SharedChanges::Sent)
             || !self.is_in_configured_shard(replica, front)

@@ -101,7 +101,7 @@ class Jobs:
 
     @contextlib.contextmanager
     def running_in_celery_and_taskiq(self, half):
-        """These workers stop before the restart, because a kill can lose the job of a BRPOP (known problem `lost-pop`)."""
+        """These workers stop before the restart, because they can drop a job that they read while the node is down."""
         held = [f"held celery {half}", f"held taskiq {half}"]
         self.celery("hold", held[:1])
         self.taskiq("hold", held[1:])

@@ -107,6 +107,11 @@ pub const CHECKERS: &[CheckerSpec] = &[
          dead. A closed connection keeps no job.",
     ),
     checker(
+        "deliveries",
+        "No job of a list without a rule is written to two connections. One that was written to \
+         none is in its queue, or was set aside.",
+    ),
+    checker(
         "feed",
         "The consumers of a feed read every event once and in order, and no event that was \
          rejected or rolled back.",

@@ -6,9 +6,10 @@
 use steadfast_core::base::canary::Canary;
 
 use super::{
-    COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, departures,
-    disk, failover, fair_locks, feeds, fields, history, lost_disk, memory, messages, moves, once,
-    poison, queues, reliable_queues, search, settings, shard, snapshots, streams, unavailable,
+    COVERAGE, CanarySpec, DETERMINISM, InjectedBug, client_cache, clients, clocks, deliveries,
+    departures, disk, failover, fair_locks, feeds, fields, history, lost_disk, memory, messages,
+    moves, once, poison, queues, reliable_queues, search, settings, shard, snapshots, streams,
+    unavailable,
 };
 
 /// All injected bugs.
@@ -788,6 +789,9 @@ pub const ALL: &[CanarySpec] = &[
     fair_locks::EVICTED,
     reliable_queues::KEPT_AFTER_DISCONNECT,
     reliable_queues::KEPT_AFTER_RESTART,
+    deliveries::FINAL_AT_ONCE,
+    deliveries::UNREPORTED_RETURNS,
+    deliveries::STALE_RECORD_TRUSTED,
     departures::APPLIED_LATE,
     departures::TICK_FIRST,
     feeds::KEEPS_ROLLED_BACK,

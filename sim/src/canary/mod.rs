@@ -12,6 +12,7 @@ mod checkers;
 mod client_cache;
 mod clients;
 mod clocks;
+mod deliveries;
 mod departures;
 mod disk;
 mod failover;

@@ -5,6 +5,7 @@ pub mod client_cache;
 pub mod closed_connections;
 pub mod corruption;
 pub mod cycles;
+pub mod deliveries;
 pub mod departures;
 pub mod discovery;
 pub mod disk_usage;

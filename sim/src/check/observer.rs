@@ -89,6 +89,8 @@ pub struct Observations {
     pub served_index: u64,
     /// Whether a node has evicted a key that the leader had not chosen.
     pub has_evicted_in_apply: bool,
+    /// The number of pops without a report, after the last entry.
+    pub unconfirmed_pops: u64,
     /// The nodes' leases.
     pub leases: LeaseChecker,
     /// The status that each node's latest process publishes.
@@ -289,6 +291,9 @@ impl NodeObserver {
     fn observe_once(&self, index: u64, machine: &StateMachine, record: &mut LogRecord) {
         let observations = &mut *self.observations.borrow_mut();
         let is_new = index > observations.highest_index();
+        if is_new {
+            observations.unconfirmed_pops = machine.memory_stats().unconfirmed_pops;
+        }
         if let Some(shard) = observations.shard.as_mut().filter(|_| is_new) {
             observations.violations.extend(shard.observe(machine, record));
         }

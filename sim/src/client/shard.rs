@@ -15,7 +15,7 @@ use crate::history::{Outcome, Request};
 
 /// The hash tag for each prefix of a key. Tags are appended, because the checkers and the model
 /// recognize keys by their prefix. All other keys spread over the slots.
-const HASH_TAGS: [(&str, &str); 14] = [
+const HASH_TAGS: [(&str, &str); 15] = [
     ("register:", "register"),
     ("account:", "account"),
     ("short:", "short"),
@@ -25,6 +25,7 @@ const HASH_TAGS: [(&str, &str); 14] = [
     ("queue:0", "queue"),
     ("queue:1", "queue"),
     ("queue:2", "queue"),
+    ("queue:jobs:", "queue"),
     ("queue:work:timed", WORK_QUEUE),
     ("queue:dead", WORK_QUEUE),
     ("queue:empty", WORK_QUEUE),

@@ -67,6 +67,7 @@ impl Model {
     /// Removes the waiter at position `at`, and returns its request with the given reply.
     pub(super) fn finish_waiter(&mut self, at: usize, reply: Value) -> ExecutedRequest {
         let Waiter { request, session, .. } = self.waiters.remove(at);
+        self.keep_popped(&request, session.as_deref());
         self.record_reply(session.as_deref(), &reply);
         ExecutedRequest { reply: Some(reply), completed_at: self.position.0, ..request }
     }

@@ -4,7 +4,7 @@
 use steadfast_core::entry::FIRST_LEVEL;
 use steadfast_core::machine::control::KeyList;
 
-use super::{Model, PROTECTED_PREFIX, fields, lists};
+use super::{Model, PROTECTED_PREFIX, SET_ASIDE_SUFFIX, fields, lists};
 
 /// The bytes that a short string without a TTL uses besides its name and value.
 const KEY_BYTES: usize = 32;
@@ -32,6 +32,7 @@ impl Model {
         for (key, revision) in victims.keys() {
             let is_persistent = self.items.get(key).is_some_and(|item| item.deadline.is_none());
             let is_protected = key.starts_with(PROTECTED_PREFIX)
+                || key.ends_with(SET_ASIDE_SUFFIX)
                 || is_persistent
                     && (key.starts_with(lists::PREFIX) || self.keeps_persistent_keys());
             let fields = fields::FIELDS.map(|field| fields::item_key(key, field));

@@ -38,6 +38,7 @@ impl Model {
         let keys: Vec<Vec<u8>> = self.items.keys().cloned().collect();
         keys.iter().for_each(|key| self.put(key, None));
         self.streams.values_mut().for_each(super::streams::Stream::clear);
+        self.pops.clear();
         self.feed_flush(None);
         Value::ok()
     }

@@ -1,6 +1,7 @@
 //! The model of lists. A list is stored in the item's value, with a newline after each element.
 
 use super::command::error;
+use super::pops::PoppedJob;
 use super::{Item, Model};
 use crate::history::value::Value;
 
@@ -14,7 +15,7 @@ pub fn encode_list<'e>(elements: impl IntoIterator<Item = &'e [u8]>) -> Vec<u8> 
 }
 
 /// Decodes an item's value into list elements.
-pub(super) fn elements(value: &[u8]) -> Vec<Vec<u8>> {
+pub fn elements(value: &[u8]) -> Vec<Vec<u8>> {
     let whole = value.strip_suffix(&[END]).map(|rest| rest.split(|byte| *byte == END));
     whole.map_or_default(|parts| parts.map(<[u8]>::to_vec).collect())
 }
@@ -63,6 +64,18 @@ impl Model {
         Some(element)
     }
 
+    /// Pops for a blocking command. `follows_rules` is set if `QUEUE` rules apply to that command.
+    fn pop_job(&mut self, key: &[u8], is_from_left: bool, follows_rules: bool) -> Option<Vec<u8>> {
+        let list_deadline = self.items.get(key)?.deadline;
+        let job = self.pop_element(key, is_from_left)?;
+        if !self.is_in_transaction {
+            let is_pending = follows_rules && self.hold_job(key, &job, is_from_left);
+            let (key, element) = (key.to_vec(), (!is_pending).then(|| job.clone()));
+            self.pops.running = Some(PoppedJob { key, is_from_left, list_deadline, element });
+        }
+        Some(job)
+    }
+
     fn move_element(&mut self, from: &[u8], to: &[u8], out: &[u8], into: &[u8]) -> Value {
         let Some(element) = self.pop_element(from, is_left(out)) else { return Value::Nil };
         self.push_element(to, &element, is_left(into));
@@ -89,15 +102,14 @@ impl Model {
             (b"BLPOP" | b"BRPOP", [keys @ .., _]) => {
                 self.acknowledge_before_pop(keys);
                 for key in keys {
-                    if let Some(element) = self.pop_element(key, name == b"BLPOP") {
-                        self.hold_job(key, &element, name == b"BLPOP");
+                    if let Some(element) = self.pop_job(key, name == b"BLPOP", true) {
                         return Value::Array(vec![Value::Bulk(key.to_vec()), Value::Bulk(element)]);
                     }
                 }
                 Value::Nil
             }
             (b"BLMPOP", [_, b"1", key, end]) => {
-                self.pop_element(key, is_left(end)).map_or(Value::Nil, |element| {
+                self.pop_job(key, is_left(end), false).map_or(Value::Nil, |element| {
                     let elements = Value::Array(vec![Value::Bulk(element)]);
                     Value::Array(vec![Value::Bulk(key.to_vec()), elements])
                 })

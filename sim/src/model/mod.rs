@@ -11,6 +11,7 @@ use std::rc::Rc;
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::{self, BatchPart, Op, RequestBody, UnblockMode};
 use steadfast_core::machine::control::Control;
+use steadfast_core::machine::request_number;
 use steadfast_core::shard::SlotSet;
 
 use reference::Reference;
@@ -30,6 +31,7 @@ mod keys;
 pub mod lists;
 mod moves;
 mod once;
+mod pops;
 mod reference;
 mod reliable_queues;
 pub mod scripts;
@@ -41,6 +43,7 @@ pub use blocking::block_timeout_ms;
 pub use channels::is_disconnect;
 pub use fair_locks::is_expected_reply;
 pub use moves::{BatchData, MoveInputs, slot_of_item};
+pub use pops::SET_ASIDE_SUFFIX;
 
 /// The range of log time, in milliseconds, in which a read ran according to bounded clocks.
 #[derive(Debug, Clone, Copy)]
@@ -80,6 +83,8 @@ pub struct ExecutedRequest {
     pub incarnation: u64,
     /// The client's id on that gateway.
     pub client: u64,
+    /// The number by which the gateway reports on the reply.
+    pub number: u64,
     /// The commands of the request. Only a transaction has more than one.
     pub calls: Vec<Argv>,
     /// The expected reply, or `None` if the request missed its deadline, is blocked, or was refused
@@ -154,6 +159,7 @@ pub struct Model {
     /// The last request of each `ONCE` session.
     sessions: once::Sessions,
     queues: reliable_queues::ReliableQueues,
+    pops: pops::Pops,
     streams: BTreeMap<Vec<u8>, streams::Stream>,
     /// The feeds, by the key of their stream.
     feeds: BTreeMap<Vec<u8>, feeds::Feed>,
@@ -208,6 +214,7 @@ impl Model {
             self.expire_keys();
             self.time_out(&mut executed);
             self.return_overdue_jobs();
+            self.end_overdue_pops();
             self.serve(&mut executed);
             for op in ops {
                 match op? {
@@ -272,6 +279,7 @@ impl Model {
         self.remove_waiters(executed, |request| request.node == node);
         self.channels.forget_node(node);
         self.suspended.retain(|connection| connection.node != node);
+        self.await_reports(node);
         self.return_jobs_of(|owner| owner.node == node);
         self.serve(executed);
     }
@@ -302,7 +310,7 @@ impl Model {
         executed: &mut Vec<ExecutedRequest>,
     ) {
         if mode == UnblockMode::Unanswered {
-            self.queues.cancel_delivery(target);
+            self.queues.cancel_delivery(|owner, _| owner == target);
         }
         self.remove_waiters(executed, |blocked| blocked.connection() == target);
         self.suspended.remove(&target);
@@ -344,7 +352,7 @@ impl Model {
             if let Some(control) = Control::of(&request.body).filter(|_| !is_settle(&request.body))
             {
                 if !is_late {
-                    self.control(&control, executed);
+                    self.control(proposal.node, &control, executed);
                 }
                 continue;
             }
@@ -357,6 +365,7 @@ impl Model {
                 node: proposal.node,
                 incarnation: proposal.incarnation,
                 client: request.client,
+                number: request_number(proposal.sequence, position),
                 calls,
                 reply: None,
                 completed_at: self.position.0,
@@ -387,10 +396,14 @@ impl Model {
     }
 
     /// Executes a request that a node has issued itself.
-    fn control(&mut self, control: &Control, executed: &mut Vec<ExecutedRequest>) {
+    fn control(&mut self, node: u64, control: &Control, executed: &mut Vec<ExecutedRequest>) {
         match control {
             Control::Evict(victims) => {
                 self.evict(victims);
+                self.serve(executed);
+            }
+            Control::ReportPops(report) => {
+                self.report_pops(node, report);
                 self.serve(executed);
             }
             Control::NameShard(name) => self.shard.name = Some(name.clone().into_bytes()),
@@ -426,6 +439,7 @@ impl Model {
         {
             return self.block(request, ms, session);
         }
+        self.keep_popped(&request, session);
         self.record_reply(session, &reply);
         request.reply = Some(reply);
         executed.push(request);

@@ -182,6 +182,7 @@ impl Model {
             Request::Transaction(request.calls.clone()).slots().iter().any(|it| slots.contains(it))
         });
         executed[first..].iter_mut().for_each(|request| request.is_refused = true);
+        self.release_pops(&slots);
         let deliveries = self.take_jobs(&slots);
         let mut items = self.items.clone();
         items.retain(|name, _| slots.contains(&slot_of_item(name)));

@@ -17,7 +17,7 @@ const CANCELLED: &str = "CANCELLED the request was not applied";
 /// The last request of a session.
 #[derive(Debug, Clone)]
 pub(super) struct LastRequest {
-    number: u64,
+    pub(super) number: u64,
     /// `None` if the request is blocked, or if it lost its client while it was blocked.
     reply: Option<Value>,
     /// The slot of the request. The reply moves with it.
@@ -58,7 +58,10 @@ impl Model {
         } else {
             same.and_then(|last| last.reply.clone())
         };
-        if reply.is_some() {
+        if let Some(repeated) = &reply {
+            if !matches!(repeated, Value::Error(_)) {
+                self.pops.confirm_retried(session, number);
+            }
             return executed.push(ExecutedRequest { reply, ..request });
         }
         if let Some(at) = self.waiter_of(session) {
@@ -101,6 +104,13 @@ impl Model {
     pub(super) fn purge_replies(&mut self) -> Value {
         erase_replies(&mut self.sessions);
         ANY_INTEGER
+    }
+
+    /// Lets a request run again, because its job has returned.
+    pub(super) fn forget_reply(&mut self, session: &[u8], number: u64) {
+        if let Some(last) = self.sessions.get_mut(session).filter(|last| last.number == number) {
+            last.reply.take_if(|reply| !reply.is_error("NOREPLY"));
+        }
     }
 
     /// Records the reply to the last request of a session, if the request has a session.

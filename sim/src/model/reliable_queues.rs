@@ -7,7 +7,7 @@ use std::ops::Range;
 use steadfast_core::base::key_hash::slot_of;
 
 use super::command::{error, number};
-use super::{Item, Model};
+use super::{Item, Model, Position};
 use crate::history::ConnectionId;
 use crate::history::value::Value;
 
@@ -27,6 +27,7 @@ struct PendingJob {
     element: Vec<u8>,
     is_from_left: bool,
     popped_at: u64,
+    position: Position,
     deliveries: i64,
     rule: Rule,
 }
@@ -50,11 +51,12 @@ impl ReliableQueues {
         self.pending.iter().any(|job| job.owner.node == node)
     }
 
-    /// Takes back the delivery of a job that `owner` has never received.
-    pub(super) fn cancel_delivery(&mut self, owner: ConnectionId) {
+    /// Takes back the delivery of each job whose owner has never received it. `is_unsent` gets the owner
+    /// and the position of the pop.
+    pub(super) fn cancel_delivery(&mut self, is_unsent: impl Fn(ConnectionId, Position) -> bool) {
         self.pending
             .iter_mut()
-            .filter(|job| job.owner == owner)
+            .filter(|job| is_unsent(job.owner, job.position))
             .for_each(|job| job.deliveries -= 1);
     }
 
@@ -124,15 +126,20 @@ impl Model {
         }
     }
 
-    /// Makes the element of a BLPOP or BRPOP the caller's pending job, if a rule covers the key.
-    pub(super) fn hold_job(&mut self, key: &[u8], element: &[u8], is_from_left: bool) {
-        let rule = self.queues.rule(key).filter(|_| !self.is_in_transaction).cloned();
-        let Some((rule, owner)) = rule.zip(self.caller) else { return };
-        let (job, popped_at) = ((key.to_vec(), element.to_vec()), self.stamp);
+    /// Makes the element of a BLPOP or BRPOP the caller's pending job, and returns true, if a rule
+    /// covers the key.
+    pub(super) fn hold_job(&mut self, key: &[u8], element: &[u8], is_from_left: bool) -> bool {
+        let Some((rule, owner)) = self.queues.rule(key).cloned().zip(self.caller) else {
+            return false;
+        };
+        let (job, popped_at, position) =
+            ((key.to_vec(), element.to_vec()), self.stamp, self.position);
         let deliveries = self.queues.deliveries.remove(&job).unwrap_or(0) + 1;
         let (key, element) = job;
-        let job = PendingJob { owner, key, element, is_from_left, popped_at, deliveries, rule };
+        let job =
+            PendingJob { owner, key, element, is_from_left, popped_at, position, deliveries, rule };
         self.queues.pending.push(job);
+        true
     }
 
     /// Returns the queues that have pending jobs, as a backup has them: with these jobs put back,
@@ -183,7 +190,7 @@ impl Model {
                 let key = job
                     .rule
                     .dead_letter
-                    .unwrap_or_else(|| self.shard.default_dead_letter(&job.key));
+                    .unwrap_or_else(|| self.shard.key_beside(&job.key, b":dead"));
                 self.push_element(&key, &job.element, !job.is_from_left);
             }
         }

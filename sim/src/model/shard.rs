@@ -72,11 +72,11 @@ impl ShardState {
         Some(fields(fields(copy)[2]).as_chunks().0.iter().map(command).collect())
     }
 
-    /// Returns the dead-letter list of a queue whose rule names none.
-    pub(super) fn default_dead_letter(&self, queue: &[u8]) -> Vec<u8> {
-        let key = [queue, b":dead"].concat();
+    /// Returns the name of a queue with `suffix`, in the queue's slot.
+    pub(super) fn key_beside(&self, queue: &[u8], suffix: &[u8]) -> Vec<u8> {
+        let key = [queue, suffix].concat();
         let is_allowed = self.name.is_none() || slot_of(&key) == slot_of(queue);
-        if is_allowed { key } else { [b"{", queue, b"}:dead"].concat() }
+        if is_allowed { key } else { [b"{", queue, b"}", suffix].concat() }
     }
 }
 

@@ -121,6 +121,8 @@ pub enum WorkloadKind {
     FairLocks,
     /// Workers on lists that have a `QUEUE` rule: `workload/reliable_queues.rs`.
     ReliableQueues,
+    /// Workers on lists that have no rule: `workload/deliveries.rs`.
+    Deliveries,
     /// Messages and keyspace events that are recorded with `FEED`: `workload/feeds.rs`.
     Feeds,
     /// Searches over hashes and JSON documents: `workload/search.rs`.
@@ -167,6 +169,7 @@ impl WorkloadKind {
         Self::Once,
         Self::FairLocks,
         Self::ReliableQueues,
+        Self::Deliveries,
     ];
 
     /// The workloads that need shards.

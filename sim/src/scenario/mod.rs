@@ -21,6 +21,7 @@ mod client_cache;
 mod clock_jump;
 mod connection_storms;
 mod corrupted;
+mod deliveries;
 mod divergence;
 pub(crate) mod empty_disks;
 mod expiry_failover;
@@ -228,6 +229,16 @@ pub const ALL: &[Scenario] = &[
         name: "queue-snapshots",
         description: "snapshot installs lose the replies that carry jobs, and a node with workers is retired",
         plan: reliable_queues::with_snapshots,
+    },
+    Scenario {
+        name: "deliveries",
+        description: "swarm faults and moving slots with workers on lists that have no rule",
+        plan: deliveries::plan,
+    },
+    Scenario {
+        name: "lost-volumes",
+        description: "nodes lose power or remount their volumes while they send jobs",
+        plan: deliveries::with_lost_volumes,
     },
     Scenario {
         name: "feeds",

@@ -9,6 +9,8 @@ use crate::plan::{
     PlannedFault, PlannedRecovery, PlannedShard, Remedy, Target, Trigger, WorkloadKind,
 };
 
+/// The workloads that need a plan of their own.
+const NOT_MIXED: [WorkloadKind; 2] = [WorkloadKind::LargeEntries, WorkloadKind::Deliveries];
 const HOUR_MS: i64 = 3_600_000;
 /// Without faults, all shards have their slots and their links by this time.
 const LINKED_MS: u64 = 3500;
@@ -28,8 +30,7 @@ pub(super) fn swarm(seed: u64) -> Plan {
             shard.last_slot = rng.between(first_slot, first_slot + 8000) as u16;
             first_slot = u64::from(shard.last_slot) + 1;
         }
-        let others =
-            WorkloadKind::ALSO_SHARDED.iter().filter(|it| **it != WorkloadKind::LargeEntries);
+        let others = WorkloadKind::ALSO_SHARDED.iter().filter(|it| !NOT_MIXED.contains(it));
         header.mix.kinds.extend(others.filter(|_| rng.chance(40)));
     }
     let own = [WorkloadKind::Slots, WorkloadKind::Definitions, WorkloadKind::Messages];
@@ -55,7 +56,7 @@ pub(super) fn swarm(seed: u64) -> Plan {
 /// Returns a plan in which slots keep moving between two shards, and often a third that is added and
 /// removed. Odd seeds have full caches, half of the seeds have searches, and every eighth has flushes.
 pub(super) fn moves(seed: u64) -> Plan {
-    use WorkloadKind::{Definitions, Expiry, Fields, LargeEntries, Queues, ShardFlushes, Slots};
+    use WorkloadKind::{Definitions, Expiry, Fields, Queues, ShardFlushes, Slots};
     let mut rng = SimRng::new(seed, "moving slots");
     let sizes = rng.pick(&[[1, 1], [1, 3], [3, 1], [3, 3]]);
     let mut plan = with_moves(seed, &mut rng, &sizes);
@@ -69,7 +70,7 @@ pub(super) fn moves(seed: u64) -> Plan {
         header.mix.kinds = vec![Expiry, Fields, Queues, ShardFlushes];
     } else {
         let others = WorkloadKind::ALSO_SHARDED.iter().chain(&[Slots, Definitions]);
-        header.mix.kinds.extend(others.filter(|it| **it != LargeEntries && rng.chance(50)));
+        header.mix.kinds.extend(others.filter(|it| !NOT_MIXED.contains(it) && rng.chance(50)));
     }
     if (2..6).contains(&(seed % 8)) {
         add_searches(header);

@@ -8,6 +8,7 @@ pub mod cache;
 mod client_cache;
 pub mod controller;
 mod counters;
+mod deliveries;
 mod discovery;
 pub mod expiry;
 mod fair_locks;
@@ -250,6 +251,7 @@ impl WorkloadClient {
             WorkloadKind::Once => once::use_once(self).await,
             WorkloadKind::FairLocks => fair_locks::use_fair_lock(self).await,
             WorkloadKind::ReliableQueues => reliable_queues::use_reliable_queues(self).await,
+            WorkloadKind::Deliveries => deliveries::push_or_pop(self).await,
             WorkloadKind::Feeds => feeds::use_feeds(self).await,
             WorkloadKind::Search => search::use_indexes(self).await,
             WorkloadKind::Fields => fields::use_fields(self).await,
@@ -274,6 +276,9 @@ impl WorkloadClient {
         }
         if self.mix.kinds.contains(&WorkloadKind::ReliableQueues) {
             reliable_queues::finish_reliable_queues(self).await;
+        }
+        if self.mix.kinds.contains(&WorkloadKind::Deliveries) {
+            deliveries::await_reports(self).await;
         }
         if self.mix.kinds.contains(&WorkloadKind::Feeds) {
             feeds::finish_feeds(self).await;

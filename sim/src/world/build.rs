@@ -392,6 +392,7 @@ struct HostConfig {
     reads_until_panic: Option<u32>,
     /// Whether a readiness probe runs.
     is_probed: bool,
+    records_output: bool,
     config: Config,
     flags: Option<RefCell<OperatorFlags>>,
     poisons: Rc<RefCell<Poisons>>,
@@ -409,6 +410,7 @@ impl HostConfig {
             seed: header.seed,
             reads_until_panic: (bug == Some(InjectedBug::TaskPanics)).then_some(READS_UNTIL_PANIC),
             is_probed: header.checks_service,
+            records_output: header.mix.kinds.contains(&WorkloadKind::Deliveries),
             config,
             flags: (header.scenario == FORGOTTEN_FLAGS).then(|| flags.into()),
             poisons: Rc::clone(poisons),
@@ -461,6 +463,7 @@ fn add_node(
             conditions: conditions.clone(),
             gate: gate.clone(),
             tap: Some(Arc::new(RaftTracer(SharedTrace::clone(&shared_recorder.trace)))),
+            outputs: host.records_output.then(|| shared_recorder.outputs.clone()),
             reads_late: host.config.busy_reply_threshold.is_some(),
         };
         let net = TurmoilNet::new(

@@ -9,12 +9,14 @@ use crate::base::fault_counts::{self, FaultCounts};
 use crate::check::log_time::ClockModel;
 use crate::check::shard::{self, ShardObserver};
 use crate::check::{
-    CheckerResults, availability, closed_connections, discovery, divergence, failover, fair_locks,
-    feeds, final_state, log, messages, once, rejections, reliable_queues, sessions, stability,
+    CheckerResults, availability, closed_connections, deliveries, discovery, divergence, failover,
+    fair_locks, feeds, final_state, log, messages, once, rejections, reliable_queues, sessions,
+    stability,
 };
 use crate::history::{History, Operation};
 use crate::model::Model;
 use crate::plan::{InjectedBug, Plan, WorkloadKind};
+use crate::ports::net::ClientOutputs;
 use crate::scenario::SHARD_LOOKUPS;
 use crate::trace::Event;
 use crate::workload::SharedClientState;
@@ -23,6 +25,7 @@ use crate::workload::SharedClientState;
 pub(super) struct FinishedRun<'a> {
     pub(super) plan: &'a Plan,
     pub(super) history: History,
+    pub(super) outputs: ClientOutputs,
     pub(super) groups: Vec<FinishedGroup>,
     /// The observer of each shard, or none in a run without shards.
     pub(super) shards: Vec<ShardObserver>,
@@ -69,6 +72,9 @@ impl FinishedRun<'_> {
             }));
         }
         violations.extend(reliable_queues::check(plan, operations, self.all_healed));
+        if let Some(ending) = self.ending() {
+            violations.extend(deliveries::check(operations, &self.outputs.streams(), &ending));
+        }
         violations.extend(rejections::check(operations));
         violations.extend(self.check_groups(|plan, it| {
             let observations = it.group.observations.borrow();
@@ -95,6 +101,20 @@ impl FinishedRun<'_> {
             &logs,
         ));
         violations
+    }
+
+    /// Returns the newest final state of each group, if the run has workers without a rule and has finished.
+    fn ending(&self) -> Option<deliveries::Ending> {
+        let (items, all_healed) = (final_state::Items::new(), self.all_healed);
+        let mut ending = deliveries::Ending { items, unconfirmed_pops: 0, all_healed };
+        self.plan.header.mix.kinds.contains(&WorkloadKind::Deliveries).then_some(())?;
+        for it in &self.groups {
+            let observations = it.group.observations.borrow();
+            let (_, items) = observations.final_states.values().max_by_key(|(index, _)| index)?;
+            ending.items.extend(items.clone());
+            ending.unconfirmed_pops += observations.unconfirmed_pops;
+        }
+        Some(ending)
     }
 
     /// Checks that leaders, requests and sessions failed only when a fault justified it.

@@ -181,7 +181,8 @@ pub fn simulate(plan: &Plan, bug: Option<InjectedBug>) -> Report {
     let history = recorder.history.take();
     let shards = groups.iter().filter_map(|it| it.observations.borrow_mut().shard.take()).collect();
     let groups = groups.into_iter().map(|group| group.finish(&history, &recorder)).collect();
-    let mut run = checks::FinishedRun { plan, history, groups, shards, all_healed };
+    let outputs = recorder.outputs.clone();
+    let mut run = checks::FinishedRun { plan, history, outputs, groups, shards, all_healed };
     let shared = shared.borrow();
     let mut trace = recorder.trace.lock().expect("the trace mutex is not poisoned");
     violations.extend(run.check_safety(bug, &mut fault_counters));

@@ -16,7 +16,7 @@ use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 use steadfast_replication::types::{EarlierRuns, LogTimeReading};
 use steadfast_server::apply_tracker::{ApplyRecord, ApplyTracker, RecordFile};
-use steadfast_server::ports::Observer;
+use steadfast_server::ports::{Observer, PopProgress};
 
 use crate::base::heap;
 use crate::check::observer::NodeObserver;
@@ -43,6 +43,7 @@ struct ActivePoison {
 struct MappedFile {
     cached: Rc<ApplyRecord>,
     on_disk: Rc<RefCell<ApplyRecord>>,
+    mounts: u64,
 }
 
 impl Deref for MappedFile {
@@ -56,6 +57,10 @@ impl Deref for MappedFile {
 impl RecordFile for MappedFile {
     fn sync(&self) {
         self.on_disk.borrow_mut().clone_from(&self.cached);
+    }
+
+    fn mount_id(&self) -> Option<u64> {
+        Some(self.mounts)
     }
 }
 
@@ -88,6 +93,7 @@ impl Poisons {
     pub(super) fn lose_unsynced(&mut self, node: u64) {
         let file = self.files.entry(node).or_default();
         file.mapped.cached = Rc::new(file.mapped.on_disk.borrow().clone());
+        file.mapped.mounts += 1;
         file.cancelled = None;
     }
 
@@ -247,6 +253,14 @@ impl Observer for ProcessObserver {
             Some(Death::Now) => self.kill(KILLED_MESSAGE),
             later => self.death.set(later.or_else(|| self.death.get())),
         }
+    }
+
+    fn pops_changed(&self, progress: PopProgress) {
+        self.notify(|it| it.pops_changed(progress));
+    }
+
+    fn earlier_pops(&self) -> Option<(u64, PopProgress)> {
+        self.tracker.earlier_pops()
     }
 
     fn serving(&self) {

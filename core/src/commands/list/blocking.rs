@@ -112,6 +112,7 @@ fn blmove(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
 fn blmpop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
     let (timeout, pop) = (args.bytes()?, MultiPop::parse(args, &ENDS)?);
     let until = deadline(tx, timeout)?;
+    tx.begin_blocking_pop(pop.keys, pop.end);
     done_or_wait(multi_pop(tx, &pop)?, until)
 }
 
@@ -137,6 +138,7 @@ fn pop_first(tx: &mut Txn<'_>, mut args: Args<'_>, end: ListEnd) -> Result<Block
     let Some((timeout, keys)) = args.rest().split_last() else { return Err(ReplyError::SYNTAX) };
     let until = deadline(tx, timeout)?;
     tx.acknowledge_job_before_pop(keys);
+    tx.begin_blocking_pop(keys, end);
     for key in keys {
         if let Some(element) = pop_one(tx, key, end)? {
             tx.hold_job(key, end, &element)?;

@@ -25,6 +25,7 @@ use crate::base::reply::Reply;
 use crate::commands::resolve;
 use crate::keyspace::Location;
 use crate::machine::jobs::return_and_report;
+use crate::machine::pops::release_slots;
 use crate::machine::reports::{gather_deliveries, is_local_node};
 use crate::machine::waiters::finish_waiter;
 use crate::machine::{Executor, Outcome, Sink};
@@ -509,6 +510,7 @@ fn release_clients(state: &mut State, slots: &Range<u16>, sink: &mut dyn Sink) -
     for (number, slot) in waiters.collect::<Vec<_>>() {
         finish_waiter(state, number, Some(Outcome::NotServed(slot)), sink);
     }
+    release_slots(state, slots, sink);
     if is_injected(Canary::JobsStayBehind) {
         return true;
     }

@@ -255,9 +255,9 @@ impl ProtectionLimits {
 
 /// Derives the rules for the classes of keys from the settings, the queue rules and the feeds.
 pub(in crate::state) fn class_rules(state: &Replicated) -> ClassRules {
-    let has_untimed_locks = level_1::evicts_by_use(state.level);
+    let is_level_1 = level_1::evicts_by_use(state.level);
     if !state.evicts() {
-        return ClassRules { has_untimed_locks, ..ClassRules::default() };
+        return ClassRules { is_level_1, ..ClassRules::default() };
     }
     let settings = state.settings();
     let mut names: Vec<_> =
@@ -271,7 +271,7 @@ pub(in crate::state) fn class_rules(state: &Replicated) -> ClassRules {
     ClassRules {
         requires_ttl: settings.policy().is_volatile(),
         protects_only_names: !settings.protects_locks_and_queues(),
-        has_untimed_locks,
+        is_level_1,
         names,
     }
 }

@@ -77,6 +77,8 @@ pub struct Statistics {
     pub returned_jobs: u64,
     /// Pending jobs that went to a dead-letter list.
     pub dead_jobs: u64,
+    /// Jobs that were set aside, and then dropped because their list was full.
+    pub dropped_jobs: u64,
 }
 
 /// Counts lookups and changes. A rollback does not decrease the change count.

@@ -18,6 +18,7 @@ use crate::state::local::lazy_free;
 use crate::state::local::lru::KeyUsage;
 use crate::state::ready::{signal, signal_all, signal_deleted};
 use crate::state::tables::queue_names::is_queue_name;
+use crate::state::tables::set_aside::record_name;
 use crate::state::undo::{OldValueKind, Undo};
 use crate::types::value::{
     INLINE_STRING_MAX, InlineValue, Item, KeyRole, Record, RecordRef, Value, ValueRef,
@@ -44,6 +45,7 @@ impl State {
             let record = Record { role, ..Record::new(value, expires_at, state.revision) };
             state.put_at(db, key, found, record);
         });
+        record_name(self, db, key);
     }
 
     /// Returns the role of a collection that is about to be stored at `key`. Workers use a name,
@@ -64,6 +66,7 @@ impl State {
             let found = state.prepare_put(db, key);
             state.put_at(db, key, found, Record { modified_revision: state.revision, ..record });
         });
+        record_name(self, db, key);
     }
 
     /// Like [`Self::set`], but for a string. `role` makes the key lock-like.

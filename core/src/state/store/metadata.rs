@@ -12,6 +12,7 @@ use crate::state::pubsub::{SubscriptionChange, Subscriptions};
 use crate::state::settings::Settings;
 use crate::state::tables::feeds::all_feeds;
 use crate::state::tables::jobs::pending_jobs;
+use crate::state::tables::pops::pops_with;
 use crate::state::tables::sessions::erase_replies_of;
 use crate::state::tables::{Row, RowUndo, TableId};
 use crate::state::undo::Undo;
@@ -121,6 +122,7 @@ impl State {
     pub(crate) fn configure(&mut self, mut settings: Settings) {
         let others =
             all_feeds(self).map(|feed| feed.db).chain(pending_jobs(self).map(|job| job.db));
+        let others = others.chain(pops_with(self, &[]).map(|(_, pop)| pop.db));
         let highest = others.chain(self.keyspace.databases().in_use().last()).max();
         settings.raise_databases(highest.map_or(0, |db| db + 1));
         self.mutate(|state| {

@@ -35,6 +35,10 @@ pub(super) fn decode_list(bytes: &[u8]) -> Vec<&[u8]> {
 pub(in crate::state) struct FieldWriter(Vec<u8>);
 
 impl FieldWriter {
+    pub(in crate::state) fn reserve(&mut self, bytes: usize) {
+        self.0.reserve_exact(bytes);
+    }
+
     /// Takes the bytes that were written.
     pub(in crate::state) fn finish(&mut self) -> Vec<u8> {
         core::mem::take(&mut self.0)

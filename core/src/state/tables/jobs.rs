@@ -56,7 +56,7 @@ pub(crate) enum JobDestination {
 }
 
 /// Returns the row key, or a prefix of it, for a sequence of numbers.
-fn row_key(numbers: &[u64]) -> Vec<u8> {
+pub(crate) fn row_key(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
 }
 
@@ -241,7 +241,7 @@ pub(crate) fn return_job(state: &mut State, row_key: &[u8]) -> Option<JobDestina
     }
 }
 
-fn push_job(state: &mut State, db: usize, key: &[u8], end: ListEnd, element: &[u8]) {
+pub(super) fn push_job(state: &mut State, db: usize, key: &[u8], end: ListEnd, element: &[u8]) {
     if state.keyspace.live(db, key, state.stamp.time.0).is_none() {
         notify_new(state, db, key, state.stamp.time.0, false);
     }

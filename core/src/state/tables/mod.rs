@@ -1,5 +1,5 @@
 //! System tables: replicated rows that are not keys. They hold the sessions of `ONCE`, the rules
-//! and pending jobs of `QUEUE`, the definitions of feeds and search indexes, the connections
+//! and pending jobs of `QUEUE`, unconfirmed pops, the definitions of feeds and search indexes, the connections
 //! whose scripts are suspended, the running load, the layout of the shards, and the slots that
 //! are moving between them.
 //!
@@ -13,9 +13,11 @@ pub(crate) mod feeds;
 pub(crate) mod indexes;
 pub(crate) mod jobs;
 pub(crate) mod load;
+pub(crate) mod pops;
 pub(crate) mod queue_names;
 pub(crate) mod queue_rules;
 pub(crate) mod sessions;
+pub(crate) mod set_aside;
 pub(crate) mod shards;
 pub(crate) mod suspended_clients;
 pub(crate) mod version_0_1;
@@ -68,10 +70,14 @@ pub(crate) enum TableId {
     QueueNames,
     /// The `ONCE` session that has popped each pending job, if there is one.
     JobSessions,
+    /// The blocking pops whose replies may not have been sent yet.
+    Pops,
+    /// The names of the lists with jobs that may have been delivered.
+    SetAsideLists,
 }
 
 impl TableId {
-    pub(crate) const ALL: [Self; 15] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::Sessions,
         Self::BlockedSessions,
         Self::QueueRules,
@@ -87,6 +93,8 @@ impl TableId {
         Self::Batches,
         Self::QueueNames,
         Self::JobSessions,
+        Self::Pops,
+        Self::SetAsideLists,
     ];
 }
 
@@ -118,7 +126,11 @@ fn row_bytes(table: TableId, key: &[u8], row: &Row) -> usize {
     if table == TableId::Load {
         return 1; // so that an undo can fill the memory exactly as it was
     }
-    let copied = if table == TableId::PendingJobs { jobs::bytes_to_return(row) } else { 0 };
+    let copied = match table {
+        TableId::PendingJobs => jobs::bytes_to_return(row),
+        TableId::Pops => row.value.len(),
+        _ => 0,
+    };
     let decoded = match table {
         TableId::Shards => shards::decoded_bytes(&row.value),
         TableId::Batches => batches::reserved_bytes(key, row),

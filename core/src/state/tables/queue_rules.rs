@@ -27,15 +27,20 @@ pub(crate) struct QueueRule<'a> {
 /// Returns the key of a queue's dead-letter list if no rule names another one. On a shard, a hash
 /// tag keeps that key in the queue's slot.
 pub(super) fn default_dead_letter_key(state: &Replicated, queue: &[u8]) -> Vec<u8> {
-    if state.shard().is_none()
-        || hash_tag(queue).is_some()
-        || is_injected(Canary::DeadLetterInOtherSlot)
-    {
-        [queue, b":dead"].concat()
+    if is_injected(Canary::DeadLetterInOtherSlot) {
+        return [queue, b":dead"].concat();
+    }
+    key_in_slot_of(state, queue, b":dead")
+}
+
+/// Appends `suffix` to a name. On a shard, the result also gets the hash tag that keeps it in its slot.
+pub(super) fn key_in_slot_of(state: &Replicated, queue: &[u8], suffix: &[u8]) -> Vec<u8> {
+    if state.shard().is_none() || hash_tag(queue).is_some() {
+        [queue, suffix].concat()
     } else if queue.is_empty() || queue.contains(&b'}') {
-        [b"{", tag_for_slot(slot_of(queue)).as_bytes(), b"}", queue, b":dead"].concat()
+        [b"{", tag_for_slot(slot_of(queue)).as_bytes(), b"}", queue, suffix].concat()
     } else {
-        [b"{", queue, b"}:dead"].concat()
+        [b"{", queue, b"}", suffix].concat()
     }
 }
 

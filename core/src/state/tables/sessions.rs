@@ -343,3 +343,20 @@ pub(crate) fn record_acknowledgement(state: &mut State, job: &[u8]) {
         put_session(state, &link.value, &request, row.deadline);
     }
 }
+
+/// Returns the session and the number of a blocked request, if it has a session.
+pub(crate) fn session_of_waiter(state: &Replicated, waiter: u64) -> Option<(Vec<u8>, u64)> {
+    let session = &state.tables.get(TableId::BlockedSessions).get(&waiter.to_be_bytes())?.value;
+    Some((session.to_vec(), last_request(state, session)?.number))
+}
+
+/// Lets a retry of a request run again, because its pop was undone.
+pub(super) fn forget_reply(state: &mut State, session: &[u8], number: u64) {
+    let Some(row) = state.tables.get(TableId::Sessions).get(session).cloned() else { return };
+    if let Some(last) = decode_request(&row.value).filter(|last| last.number == number)
+        && matches!(last.result, RequestResult::Replied(_) | RequestResult::ReplyDiscarded)
+    {
+        let request = LastRequest { result: RequestResult::Interrupted, ..last };
+        put_session(state, session, &request, row.deadline);
+    }
+}

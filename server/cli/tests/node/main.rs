@@ -51,6 +51,7 @@ mod passwords;
 mod peers;
 mod pipelines;
 mod platforms;
+mod pops;
 mod properties;
 mod pubsub;
 mod queues_and_feeds;

@@ -5,6 +5,7 @@
 //! arguments in its slot, so that it can be logged together with a later write.
 
 mod output;
+mod pops;
 mod publish;
 
 use std::collections::VecDeque;
@@ -17,6 +18,8 @@ use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
+
+use pops::{OPEN_POPS_MAX, PopReply};
 
 use super::ExecPlan;
 use super::budget::{Account, MemoryDecision};
@@ -100,6 +103,9 @@ pub(crate) struct ReplyQueue {
     output: Vec<u8>,
     /// How many bytes of `output` have been sent.
     sent: usize,
+    /// How many bytes have been sent in all.
+    written: u64,
+    pops: VecDeque<PopReply>,
     account: Rc<Account>,
     slots: VecDeque<ReplySlot>,
     /// The ticket of the first slot. Tickets number the slots consecutively over the life of the
@@ -441,8 +447,12 @@ impl ReplyQueue {
         if at == 0 {
             self.slots.pop_front();
             self.first += 1;
+            let start = self.output_end();
             if !self.has_flag(QueueFlags::ABANDONED) && !self.append(protocol, reply) {
                 self.evict(); // an error reply would imply that the write was not applied
+            }
+            if self.has_pops() {
+                self.place_pop(ticket, start);
             }
             self.flush_ready();
         } else {
@@ -468,7 +478,11 @@ impl ReplyQueue {
         while let Some(ReplySlot::Ready(bytes)) = self.slots.front_mut() {
             let bytes = std::mem::take(bytes);
             self.slots.pop_front();
+            let start = self.output_end();
             self.append_held(bytes);
+            if self.has_pops() {
+                self.place_pop(self.first, start);
+            }
             self.first += 1;
         }
         if self.slots.is_empty() {
@@ -719,6 +733,9 @@ impl ReplyQueue {
     #[inline]
     fn is_output_full(&self) -> bool {
         let unsent = self.unsent();
+        if self.pops.len() >= OPEN_POPS_MAX && unsent > 0 {
+            return true;
+        }
         if unsent < OUTPUT_BYTES_PAUSE_UNAUTHENTICATED || is_injected(Canary::OutputUnbounded) {
             return false;
         }

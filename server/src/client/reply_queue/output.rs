@@ -121,6 +121,10 @@ impl ReplyQueue {
     #[inline]
     pub(crate) fn mark_sent(&mut self, bytes: usize) {
         self.sent += bytes;
+        self.written += bytes as u64;
+        if self.has_pops() {
+            self.confirm_pops();
+        }
         debug_assert!(self.sent <= self.output.len(), "only existing output is sent");
         self.account.record_sent();
     }

@@ -83,7 +83,7 @@ impl<N: Listeners> ConnectionSet<N> {
 
     fn spawn(&self, connection: Connection<N::Stream>) {
         let (id, spawned) = (connection.client.id, Rc::clone(&self.spawned));
-        let connection = Rc::new(RefCell::new(connection));
+        let connection = Rc::new(RefCell::new(connection.of_net::<N>()));
         spawned.borrow_mut().insert(id, Rc::downgrade(&connection));
         drop(spawn_local(async move {
             while poll_fn(|context| connection.borrow_mut().poll(context)).await.is_continue() {
@@ -230,6 +230,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     fn write_now(&mut self, net: &impl Listeners<Stream = S>) -> io::Result<()> {
+        self.withhold_pops_if_closed();
         let mut replies = self.client.replies.borrow_mut();
         if replies.unsent() == 0 {
             return Ok(());

@@ -38,6 +38,7 @@ use super::{EventLoop, SharedEventLoop};
 use crate::client::session::REPLY_BLOCK_BYTES;
 use crate::client::{Client, READ_BYTES};
 use crate::errors;
+use crate::ports::Listeners;
 use crate::resp::{Decoded, Decoder, RequestLimits, TOO_LARGE, likely_keys};
 use crate::stats::Traffic;
 
@@ -95,10 +96,17 @@ fn encode_rejection(error: &ReplyError) -> Vec<u8> {
     [b"-", error.text(), b"\r\n"].concat()
 }
 
+/// [`Listeners::has_peer_closed`] and [`Listeners::unreported_bytes`] for a stream.
+struct Probes<S> {
+    has_peer_closed: fn(&S) -> bool,
+    unreported_bytes: fn(&S) -> usize,
+}
+
 struct Connection<S> {
     event_loop: SharedEventLoop,
     client: Rc<Client>,
     stream: S,
+    probes: Probes<S>,
     traffic: Rc<Traffic>,
     /// Input that has not been run yet, if there is any.
     reader: Option<Box<RequestReader>>,
@@ -127,11 +135,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             event_loop,
             client,
             stream,
+            probes: Probes { has_peer_closed: |_| false, unreported_bytes: |_| 0 },
             traffic,
             reader: None,
             holds: 0,
             has_yielded: false,
             linger: None,
+        }
+    }
+
+    /// Tells the connection that its stream is a socket of `N`.
+    fn of_net<N: Listeners<Stream = S>>(mut self) -> Self {
+        self.probes =
+            Probes { has_peer_closed: N::has_peer_closed, unreported_bytes: N::unreported_bytes };
+        self
+    }
+
+    /// Keeps jobs from a client that has left. A write to its socket would still succeed.
+    #[inline]
+    fn withhold_pops_if_closed(&self) {
+        let mut replies = self.client.replies.borrow_mut();
+        if replies.has_pops()
+            && replies.unsent() > 0
+            && (self.client.has_input_ended() || (self.probes.has_peer_closed)(&self.stream))
+        {
+            replies.withhold_pops((self.probes.unreported_bytes)(&self.stream));
         }
     }
 
@@ -381,6 +409,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     fn write(&mut self, context: &mut Context<'_>) -> Result<(), ()> {
+        self.withhold_pops_if_closed();
         let mut replies = self.client.replies.borrow_mut();
         while replies.unsent() > 0 {
             let rest = replies.unsent_output();
@@ -402,6 +431,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 impl<S> Drop for Connection<S> {
     fn drop(&mut self) {
         self.client.mark_closed();
+        if let Ok(mut replies) = self.client.replies.try_borrow_mut() {
+            replies.end_pops((self.probes.unreported_bytes)(&self.stream));
+        }
         if self.reader.as_ref().is_some_and(|reader| reader.start < reader.filled) {
             coverage::reached(Mark::RequestTruncated);
         }

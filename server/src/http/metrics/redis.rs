@@ -35,6 +35,9 @@ const FIELDS: &[MetricMapping] = &[
     ("total_blocking_keys_on_nokey", "redis_total_blocking_keys_on_nokey", Gauge, 1.0),
     ("once_sessions", "steadfast_once_sessions", Gauge, 1.0),
     ("queue_pending_jobs", "steadfast_queue_pending_jobs", Gauge, 1.0),
+    ("queue_unconfirmed_pops", "steadfast_queue_unconfirmed_pops", Gauge, 1.0),
+    ("queue_set_aside_jobs", "steadfast_queue_set_aside_jobs", Gauge, 1.0),
+    ("queue_dropped_jobs", "steadfast_queue_dropped_jobs_total", Counter, 1.0),
     ("client_recent_max_input_buffer", "redis_client_recent_max_input_buffer_bytes", Gauge, 1.0),
     ("client_recent_max_output_buffer", "redis_client_recent_max_output_buffer_bytes", Gauge, 1.0),
     // ---- Memory ----

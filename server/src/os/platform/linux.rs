@@ -1,10 +1,14 @@
 //! The clock, file identity and resource usage on Linux.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use rustix::fs::{AtFlags, CWD, IFlags, StatxFlags, ioctl_getflags, ioctl_setflags, statx};
+use rustix::event::PollFlags;
+use rustix::fs::{
+    AtFlags, CWD, IFlags, StatxFlags, ioctl_getflags, ioctl_setflags, major, minor, statx,
+};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -14,6 +18,9 @@ use crate::ports::ProcessUsage;
 const USER_TIME: usize = 11;
 const SYSTEM_TIME: usize = 12;
 const RESIDENT_PAGES: usize = 21;
+
+/// The event of a socket whose peer has closed its side.
+pub(in crate::os) const PEER_CLOSED: PollFlags = PollFlags::RDHUP;
 
 /// Reads `CLOCK_BOOTTIME`. Unlike `CLOCK_MONOTONIC`, it counts the time in suspend.
 #[inline]
@@ -25,6 +32,17 @@ pub(in crate::os) fn time_since_boot() -> Duration {
 /// Returns a value that changes whenever the machine restarts.
 pub(in crate::os) fn boot_id() -> Option<Vec<u8>> {
     fs::read("/proc/sys/kernel/random/boot_id").ok().filter(|id| !id.is_empty())
+}
+
+/// Returns a value that changes whenever the file system of `path` is mounted anew, and so may have lost
+/// cached pages. Its directory in sysfs lives exactly that long, whereas each start of a container gives
+/// the mount a new ID. Only ext4 and XFS name that directory after their device.
+pub(in crate::os) fn mount_id(path: &Path) -> Option<u64> {
+    let device = fs::metadata(path).ok()?.dev();
+    let link = fs::read_link(format!("/sys/dev/block/{}:{}", major(device), minor(device))).ok()?;
+    let name = link.file_name()?;
+    let directory = |kind| fs::metadata(Path::new("/sys/fs").join(kind).join(name)).ok();
+    ["ext4", "xfs"].into_iter().find_map(directory).map(|it| it.ino())
 }
 
 /// Returns a file's creation time in nanoseconds, which a copy cannot preserve. Inode numbers are

@@ -30,6 +30,14 @@ pub(in crate::os) fn boot_id() -> Option<Vec<u8>> {
     (status == 0).then(|| id.to_vec())
 }
 
+/// The event of a socket whose peer has closed its side.
+pub(in crate::os) const PEER_CLOSED: rustix::event::PollFlags = rustix::event::PollFlags::HUP;
+
+/// Nothing shows whether a volume has been mounted anew.
+pub(in crate::os) const fn mount_id(_path: &Path) -> Option<u64> {
+    None
+}
+
 fn read_clock(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes one `timespec`.

@@ -7,9 +7,11 @@ mod macos;
 
 #[cfg(target_os = "linux")]
 pub(super) use linux::{
-    boot_id, creation_id, disable_copy_on_write, resource_usage, time_since_boot,
+    PEER_CLOSED, boot_id, creation_id, disable_copy_on_write, mount_id, resource_usage,
+    time_since_boot,
 };
 #[cfg(target_os = "macos")]
 pub(super) use macos::{
-    boot_id, creation_id, disable_copy_on_write, resource_usage, time_since_boot,
+    PEER_CLOSED, boot_id, creation_id, disable_copy_on_write, mount_id, resource_usage,
+    time_since_boot,
 };

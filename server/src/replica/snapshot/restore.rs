@@ -205,6 +205,7 @@ impl Replica {
         }
         self.report_restored(&front.env);
         self.restore_blocked(clients);
+        self.drop_skipped_pops();
         let index = self.machine.applied_index();
         self.proposals.mark_applied(self.applied_sequence(), |to| {
             to.client.record_write(index);

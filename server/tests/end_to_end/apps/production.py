@@ -80,6 +80,14 @@ def celery_app():
 
 
 def celery_worker():
+    from kombu.transport.redis import Transport
+
+    def log_and_deliver(transport, message, queue, deliver=Transport._deliver):
+        print("Celery has read", message.get("headers", {}).get("id"), flush=True)
+        deliver(transport, message, queue)
+
+    # Celery's own line about a task follows its write to `unacked`, which can fail.
+    Transport._deliver = log_and_deliver
     celery_app().worker_main(["worker", "--concurrency", "2"])  # the default depends on the machine
 
 

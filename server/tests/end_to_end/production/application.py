@@ -58,7 +58,7 @@ class Application:
         self._processes, self._command_lines, self._prefix = processes, _command_lines(tools), _join_network(self._hosts)
         self._variables = os.environ | {"PYTHONPATH": str(SUITE), "NODE_PATH": str(tools / "node-packages/node_modules")}
         self._running, self._exits, self._ids = {}, [], itertools.count()
-        self._stops = []
+        self._stops, self._logs = [], []
 
     def _journal(self, name):
         return self._processes.directory / f"{name}.journal"
@@ -86,6 +86,7 @@ class Application:
             self._journal(name).touch()
             variables = self._variables | {"JOURNAL": str(self._journal(name)), "CLIENT_ID": f"{name}-{next(self._ids)}"}
             self._running[name] = self._processes.start([*self._prefix, *self._command_lines[name]], env=variables, process_group=0)
+            self._logs.append(self._running[name].log)
 
     def start(self, address):
         """Starts the processes. Their first connections go to the node at `address`, so that a result does not depend on that choice."""
@@ -161,6 +162,10 @@ class Application:
     def unfinished_jobs(self, worker):
         """Returns the ids of the acknowledged jobs that have not run to their end."""
         return self.acknowledged_jobs(worker) - {event["id"] for event in self._events(worker)}
+
+    def jobs_read_by_celery(self):
+        """Returns the ids of the jobs that a worker has read from its socket, according to its log."""
+        return {job_id for log in self._logs for job_id in re.findall(r"Celery has read (\S+)", log.read_text())}
 
     def errors(self):
         """Returns the exceptions that have reached the application's code.

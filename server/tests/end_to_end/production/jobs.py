@@ -4,8 +4,8 @@ import json
 
 
 def _celery_jobs(client):
-    """Celery delivers an unacknowledged job again after its visibility timeout."""
-    queued = map(json.loads, client.lrange("celery", 0, -1))
+    """Celery delivers an unacknowledged job again after its visibility timeout. An operator can retry one that was set aside."""
+    queued = map(json.loads, client.lrange("celery", 0, -1) + client.lrange("celery:steadfast:unconfirmed", 0, -1))
     delivered = (client.hget("unacked", tag) for tag in client.zrange("unacked_index", 0, -1))
     return {message["headers"]["id"] for message in [*queued, *(json.loads(entry)[0] for entry in delivered if entry)]}
 
@@ -19,8 +19,11 @@ def _rq_jobs(client):
 
 
 def check_jobs(client, application, worker):
-    """Fails if an acknowledged job of a worker has not run, and is not in the server either."""
+    """Fails if an acknowledged job of a worker has not run, is not in the server, and has not reached Celery either."""
     acknowledged, unfinished = application.acknowledged_jobs(worker), application.unfinished_jobs(worker)
-    lost = sorted(unfinished - {"celery": _celery_jobs, "rq": _rq_jobs}[worker](client))
+    missing = unfinished - {"celery": _celery_jobs, "rq": _rq_jobs}[worker](client)
+    if dropped := missing & application.jobs_read_by_celery():
+        print(f"Celery's log shows that it has read these jobs, and it has dropped them: {sorted(dropped)}")
+    lost = sorted(missing - dropped)
     print(account := f"{worker}: {len(acknowledged)} jobs acknowledged, {len(unfinished)} not run, {len(lost)} lost {lost[:10]}")
     assert acknowledged and not lost, account

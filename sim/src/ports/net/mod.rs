@@ -27,7 +27,7 @@ mod tap;
 mod window;
 
 pub use conditions::{Delay, NetworkConditions, StreamFaults, StreamScope};
-pub use tap::Tap;
+pub use tap::{ClientOutputs, Tap};
 pub use window::ClientStream;
 
 use faulty_stream::FaultyStream;
@@ -58,6 +58,8 @@ pub struct NodeEnvironment {
     pub gate: Gate,
     /// An optional additional observer of the frames between nodes.
     pub tap: Option<Arc<dyn Tap>>,
+    /// If set, records what the node writes to its clients.
+    pub outputs: Option<ClientOutputs>,
     /// Whether a connection's task pauses after each read. Requests then wait in the socket, where
     /// a running script finds them, although no simulated time passes during a script.
     pub reads_late: bool,
@@ -133,9 +135,11 @@ impl Listeners for TurmoilNet {
         let monitor = is_peer.then(|| StreamMonitor::accepted(*node, tap.clone())).flatten();
         let inner = self.stream(stream, port);
         let window = is_client.then(|| SendWindow::open(address));
+        let output =
+            self.environment.outputs.clone().filter(|_| is_client).map(|it| (it.open(), it));
         let reads_until_panic = self.reads_until_panic;
         let pause = (self.environment.reads_late && is_client).then(|| Box::pin(sleep(READ_PAUSE)));
-        Ok((WatchedStream { inner, monitor, window, pause, reads_until_panic }, address))
+        Ok((WatchedStream { inner, monitor, window, output, pause, reads_until_panic }, address))
     }
 
     fn read_now(&self, stream: &mut WatchedStream, buffer: &mut [u8]) -> io::Result<usize> {
@@ -197,6 +201,7 @@ impl Net for TurmoilNet {
                 inner,
                 monitor,
                 window: None,
+                output: None,
                 pause: None,
                 reads_until_panic: None,
             };
@@ -225,6 +230,8 @@ pub struct WatchedStream {
     monitor: Option<StreamMonitor>,
     /// The send window, which only client streams have.
     window: Option<SendWindow>,
+    /// The number of this stream in the record of outputs, and that record.
+    output: Option<(usize, ClientOutputs)>,
     /// The pause before the next read of the connection's task.
     pause: Option<Pin<Box<Sleep>>>,
     reads_until_panic: Option<u32>,
@@ -282,6 +289,9 @@ impl AsyncWrite for WatchedStream {
         }
         if let Some(window) = &self.window {
             window.wrote(count);
+        }
+        if let Some((stream, outputs)) = &self.output {
+            outputs.wrote(*stream, bytes.get(..count).unwrap_or_default());
         }
         Poll::Ready(Ok(count))
     }

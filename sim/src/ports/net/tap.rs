@@ -1,7 +1,8 @@
 //! Reports the frames between nodes to `check::persistence` and to the world's tap. Only complete
 //! frames are reported, in the order in which they were written to or read from the network.
+//! Also records the bytes that nodes write to their clients.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use steadfast_replication::transport::auth::Challenge;
 
@@ -12,6 +13,28 @@ pub trait Tap: Send + Sync {
     fn sent(&self, from: u64, to: u64, body: &[u8]);
     /// Called when a node has read a complete frame.
     fn received(&self, from: u64, to: u64, body: &[u8]);
+}
+
+/// All bytes that each client's socket has taken from its node. Clones share the same record.
+#[derive(Debug, Clone, Default)]
+pub struct ClientOutputs(Arc<Mutex<Vec<Vec<u8>>>>);
+
+impl ClientOutputs {
+    /// Returns the bytes of each stream.
+    pub fn streams(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
+        self.0.lock().expect("the mutex is not poisoned")
+    }
+
+    /// Returns the number of a new stream.
+    pub(super) fn open(&self) -> usize {
+        let (_owner, mut streams) = (crate::base::heap::untracked(), self.streams());
+        streams.push(Vec::new());
+        streams.len() - 1
+    }
+
+    pub(super) fn wrote(&self, stream: usize, bytes: &[u8]) {
+        self.streams()[stream].extend_from_slice(bytes);
+    }
 }
 
 /// Reassembles frames from the bytes of one direction.
@@ -98,8 +121,6 @@ impl StreamMonitor {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
-
     use super::*;
     use steadfast_replication::transport::frame;
 

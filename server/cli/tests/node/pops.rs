@@ -1,0 +1,86 @@
+//! A job that a blocking pop has taken reaches one worker, or stays on the server.
+
+use crate::blocking::blocked_client;
+use crate::harness::{Client, Node, TempDir, next_reply, query, wait_for};
+use crate::three_nodes::Cluster;
+
+/// Larger than the buffers of a socket, so that a worker must read before its reply is complete.
+const LARGE_JOB_BYTES: usize = 24 << 20;
+
+fn wait_for_field(node: &Node, field: &str, value: &str) {
+    wait_for(&format!("{field} is {value}"), || (node.info(field)? == value).then_some(()));
+}
+
+/// Returns a worker that has popped a job, and reads nothing.
+fn stalled_worker(node: &Node) -> Client {
+    let worker = blocked_client(node, "BRPOP q 0", 1);
+    node.client().call(&["LPUSH", "q", &"x".repeat(LARGE_JOB_BYTES)]).expect("push the job");
+    assert_eq!(node.info("queue_unconfirmed_pops").as_deref(), Some("1"));
+    worker
+}
+
+#[test]
+fn job_for_a_worker_that_has_left_a_paused_follower_returns() {
+    let cluster = Cluster::start(&[]);
+    let (leader, follower) =
+        (&cluster.nodes[cluster.leader()], &cluster.nodes[(cluster.leader() + 1) % 3]);
+    let worker = blocked_client(follower, "BRPOP q 0", 1);
+    let mut next = blocked_client(leader, "BRPOP q 0", 1);
+    let mut producer = leader.client();
+    follower.pause();
+    drop(worker);
+    assert_eq!(query(&mut producer, "LPUSH q job"), "1");
+    follower.signal("CONT");
+    assert_eq!(next_reply(&mut next), "[q job]");
+    wait_for_field(leader, "queue_unconfirmed_pops", "0");
+    assert_eq!(query(&mut producer, "KEYS *"), "[]");
+}
+
+#[test]
+fn job_returns_if_its_reply_stays_incomplete() {
+    let endings: [fn(&mut Node, Client); 3] = [
+        |_, worker| drop(worker),
+        |node, _worker| drop(query(&mut node.client(), "CLIENT KILL TYPE normal")),
+        |node, _worker| {
+            node.signal("TERM");
+            assert_eq!(node.exit_code(), Some(0));
+            node.restart();
+        },
+    ];
+    for end in endings {
+        let dir = TempDir::new();
+        let mut node = Node::start(dir.path(), &[]);
+        let worker = stalled_worker(&node);
+        end(&mut node, worker);
+        wait_for_field(&node, "queue_unconfirmed_pops", "0");
+        assert_eq!(query(&mut node.client(), "KEYS *"), "[q]");
+    }
+}
+
+#[test]
+fn job_that_was_being_written_at_a_crash_is_set_aside_and_reported() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &[]);
+    let _worker = stalled_worker(&node);
+    node.kill_and_restart_with(&[]);
+    wait_for_field(&node, "queue_set_aside_jobs", "1");
+    let mut operator = node.client();
+    assert_eq!(query(&mut operator, "KEYS *"), "[q:steadfast:unconfirmed]");
+    assert!(query(&mut operator, "INFO health").contains("jobs-set-aside"));
+    query(&mut operator, "LMOVE q:steadfast:unconfirmed q RIGHT RIGHT");
+    assert!(!query(&mut operator, "INFO health").contains("jobs-set-aside"));
+}
+
+#[test]
+fn job_that_was_sent_just_before_a_crash_is_not_queued_again() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &[]);
+    let mut worker = node.client();
+    query(&mut worker, "LPUSH q sent waiting");
+    assert_eq!(query(&mut worker, "BRPOP q 0"), "[q sent]");
+    query(&mut worker, "PING"); // the node has recorded the write of the reply
+    node.kill_and_restart_with(&[]);
+    wait_for_field(&node, "queue_unconfirmed_pops", "0");
+    let mut client = node.client();
+    assert_eq!([query(&mut client, "KEYS *"), query(&mut client, "LLEN q")], ["[q]", "1"]);
+}
