@@ -2,12 +2,11 @@
 
 use super::Sink;
 use super::jobs::return_jobs_of;
-use super::pops::await_reports;
+use super::pops::{await_reports, cancel_pending_pop};
 use super::waiters::{cancel_waiters, end_waiter};
 use crate::base::canary::{Canary, is_injected};
 use crate::entry::UnblockMode;
 use crate::state::pubsub::Subscriber;
-use crate::state::tables::jobs::cancel_delivery;
 use crate::state::tables::suspended_clients::end_suspensions;
 use crate::state::{State, load};
 
@@ -61,7 +60,7 @@ fn return_jobs(state: &mut State, node: u64, gone: Gone, sink: &mut dyn Sink) {
     match gone {
         Gone::Connection { client, is_unanswered } => {
             if is_unanswered {
-                cancel_delivery(state, Subscriber { node, client });
+                cancel_pending_pop(state, Subscriber { node, client }, sink);
             }
             return_jobs_of(state, node, Some(client), sink);
         }

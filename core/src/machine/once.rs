@@ -118,7 +118,9 @@ pub(super) fn check_once(
                 }
                 RequestResult::Replied(reply) if is_retry => {
                     let reply = reply.into_owned();
-                    confirm_retried(state, &session, id.number);
+                    if matches!(reply, Reply::Array(_)) {
+                        confirm_retried(state, &session, id.number);
+                    }
                     Some(reply)
                 }
                 RequestResult::ReplyDiscarded if is_retry => Some(Reply::Error(REPLY_DISCARDED)),

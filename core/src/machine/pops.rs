@@ -14,9 +14,11 @@ use crate::base::cost::DUE_WORK_MAX;
 use crate::base::coverage::{self, Mark};
 use crate::base::reply::Reply;
 use crate::base::stamp::NEVER;
+use crate::level_1;
 use crate::state::State;
+use crate::state::pubsub::Subscriber;
 use crate::state::request::PoppedList;
-use crate::state::tables::jobs::{row_key, uncount_delivery};
+use crate::state::tables::jobs::{cancel_delivery, jobs_of, row_key, uncount_delivery};
 use crate::state::tables::pops::{
     Pop, PopId, await_report, has_jobs, mark_moved, pop_key, request_number, return_to_list,
     revision_of, select_pops,
@@ -108,6 +110,23 @@ pub(super) fn await_reports(state: &mut State, node: u64, sink: &mut dyn Sink) {
     }
 }
 
+/// Counts no delivery for the pending job of a connection that has closed without its reply.
+pub(super) fn cancel_pending_pop(state: &mut State, owner: Subscriber, sink: &mut dyn Sink) {
+    if level_1::pops_at_once(state.level) {
+        return cancel_delivery(state, owner);
+    }
+    if !jobs_of(state, owner.node, Some(owner.client)).is_empty() {
+        let is_own = |key: &[u8], pop: &Pop<'_>| {
+            key.starts_with(&owner.node.to_be_bytes())
+                && pop.client == owner.client
+                && !has_jobs(state, key)
+        };
+        select_pops(state, is_own)
+            .iter()
+            .for_each(|key| end_pop(state, key, Delivery::Unsent, sink));
+    }
+}
+
 /// Sets aside as many of the pops whose report is overdue as one entry may.
 #[inline(never)]
 pub(super) fn end_overdue_pops(state: &mut State, sink: &mut dyn Sink) {
@@ -163,7 +182,8 @@ fn end_pop(state: &mut State, key: &[u8], delivery: Delivery, sink: &mut dyn Sin
     } else if set_aside(state, &pop, &jobs) {
         coverage::reached(Mark::JobSetAside);
     } else {
-        await_report(state, key, Some(row.clone()));
+        // No node has the ID 0, so no later report can take this pop for sent.
+        await_report(state, &pop_key(0, pop.client, pop.revision), Some(row.clone()));
     }
     state.commit();
     report_changes(state, sink);

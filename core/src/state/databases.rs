@@ -9,7 +9,7 @@ use super::tables::feeds::{feed_marker, holds_data};
 use super::tables::indexes::{drop_indexes, restart_indexes};
 use super::tables::jobs::{drop_jobs, pending_jobs};
 use super::tables::pops::drop_pops;
-use super::tables::set_aside::forget_deleted_lists;
+use super::tables::set_aside::{forget_deleted_lists, swap_names};
 use super::tables::shards::raise_version;
 use crate::base::key_hash::SLOTS;
 use crate::keyspace::Location;
@@ -62,6 +62,7 @@ pub(crate) fn swap_databases(state: &mut State, one: usize, other: usize) {
         restart_indexes(state);
     }
     state.swap_keys(one, other);
+    swap_names(state, one, other);
     for db in [one, other] {
         let awaited: Vec<_> = state.waiters.keys_in(db).cloned().collect();
         signal_all(state, db, &awaited);

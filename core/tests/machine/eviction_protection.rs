@@ -171,6 +171,7 @@ fn names_of_empty_queues_take_limited_memory() {
     let mut world = cache("allkeys-lru");
     let [first, second] = ["first", "second"].map(|name| {
         flood(&mut world, 1100, &format!("LPUSH {name}:# reply;BRPOP {name}:# 1"));
+        world.confirm_pops();
         world.machine.stored_bytes()
     });
     assert!(first > 100_000 && second == first, "{first}, {second}");

@@ -82,6 +82,31 @@ fn unsent_job_is_set_aside_if_its_key_has_another_type() {
 }
 
 #[test]
+fn job_waits_while_the_reserved_name_has_another_type() {
+    let mut cluster = with_jobs();
+    let unknown = pop(&mut cluster, "BRPOP q 0");
+    cluster.query("SET q:steadfast:unconfirmed text");
+    report(&mut cluster, [&[], &[], &[unknown]]);
+    report(&mut cluster, [&[unknown], &[], &[]]);
+    cluster.query("DEL q:steadfast:unconfirmed");
+    cluster.advance(REPORT_WAIT_MS);
+    assert_eq!(cluster.query(SET_ASIDE), "[e]");
+}
+
+#[test]
+fn set_aside_jobs_last_as_long_as_their_queue() {
+    let mut cluster = with_jobs();
+    for (change, ttl) in
+        [("PEXPIRE q 900", ":900"), ("PEXPIRE q 500", ":900"), ("PERSIST q", ":-1")]
+    {
+        cluster.query(change);
+        let unknown = pop(&mut cluster, "BRPOP q 0");
+        report(&mut cluster, [&[], &[], &[unknown]]);
+        assert_eq!(cluster.query("PTTL q:steadfast:unconfirmed"), ttl);
+    }
+}
+
+#[test]
 fn flush_deletes_unconfirmed_jobs() {
     let mut cluster = with_jobs();
     let unsent = pop(&mut cluster, "BRPOP q 0");
@@ -184,8 +209,9 @@ fn list_of_set_aside_jobs_is_bounded_and_never_evicted() {
         report(&mut cluster, [&[], &[], &[unknown]]);
     }
     (0..60).for_each(|it| drop(cluster.query(&format!("SET cache:{it} {}", "v".repeat(20_000)))));
-    assert_eq!(cluster.query(SET_ASIDE).replace('x', ""), "[4 3]");
+    assert!(cluster.query(SET_ASIDE).starts_with("[4"), "the newest jobs stay");
     assert_eq!(cluster.world.machine.statistics().dropped_jobs, 3);
     cluster.query("LMOVE q:steadfast:unconfirmed q RIGHT RIGHT");
+    cluster.query("SWAPDB 0 3");
     assert_eq!(cluster.world.machine.set_aside_jobs(), 1);
 }

@@ -144,6 +144,7 @@ fn dead_letter_list_is_in_the_slot_of_its_queue() {
         let world = &mut cluster.world;
         world.run(0, &[vec![b"RPUSH".to_vec(), queue.into(), b"job".to_vec()]]);
         world.run(0, &[vec![b"BLPOP".to_vec(), queue.into(), b"0".to_vec()]]);
+        world.confirm_pops();
         world.entry(&[encode_register(NODE, 2, "")]);
         let (keys, count) = world.machine.keys_of_slot(slot.into(), 1);
         assert_eq!((count, world.machine.key_count(0)), (1, 1), "{queue}");

@@ -15,7 +15,7 @@ use steadfast_core::entry::{
     encode_bootstrap, encode_entry, encode_level, encode_proposal, encode_register, push_command,
     push_transaction, push_unblock,
 };
-use steadfast_core::machine::control::{Capacity, Control};
+use steadfast_core::machine::control::{Capacity, Control, PopReport};
 use steadfast_core::machine::{
     Applied, Outcome, ReadContext, ReadOutcome, Sink, StateMachine, WatchOutcome,
 };
@@ -465,6 +465,16 @@ impl World {
     pub fn control(&mut self, control: &Control) -> Recorded {
         let proposal = self.proposal(&control_batch(control));
         self.entry(&[proposal])
+    }
+
+    /// Reports that the replies of all blocking pops were sent.
+    pub fn confirm_pops(&mut self) {
+        let sent = self.machine.unconfirmed_pops(NODE).iter().map(|(_, pop)| pop.request).collect();
+        self.control(&Control::ReportPops(PopReport {
+            incarnation: 1,
+            sent,
+            ..PopReport::default()
+        }));
     }
 
     /// Reports that the gateway's node can hold `bytes` of data.

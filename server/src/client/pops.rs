@@ -29,6 +29,8 @@ struct LedgerState {
     /// failure is not in the log yet.
     open: BTreeSet<PopId>,
     last_index: u64,
+    /// Set while the entry at `last_index` can have more pops.
+    is_applying: bool,
     outcomes: PopOutcomes,
 }
 
@@ -41,9 +43,18 @@ impl PopLedger {
     pub(crate) fn open(self: &Rc<Self>, id: PopId) -> Option<OpenPop> {
         let is_new = self.change(|state| {
             state.last_index = state.last_index.max(id.index);
+            state.is_applying = true;
             state.open.insert(id)
         });
         is_new.then(|| OpenPop { id, outcome: Outcome::Unsent, ledger: Rc::clone(self) })
+    }
+
+    /// Records that an entry has been applied in full.
+    #[inline]
+    pub(crate) fn finish_entry(&self) {
+        if self.state.borrow().is_applying {
+            self.change(|state| state.is_applying = false);
+        }
     }
 
     /// Ends pops whose failure is in the log.
@@ -69,7 +80,8 @@ impl PopLedger {
     fn change<T>(&self, change: impl FnOnce(&mut LedgerState) -> T) -> T {
         let state = &mut *self.state.borrow_mut();
         let result = change(state);
-        let sent_through = state.open.first().map_or(state.last_index, |first| first.index - 1);
+        let applied = state.last_index - u64::from(state.is_applying);
+        let sent_through = state.open.first().map_or(applied, |first| first.index - 1);
         self.observer.pops_changed(PopProgress { sent_through, popped_through: state.last_index });
         result
     }

@@ -25,6 +25,7 @@ const FREE_BYTES_MIN: u64 = 4 << 20;
 
 /// The address of the mapping and its file. Unset if the record is only in memory.
 static MAPPING: OnceLock<(usize, fs::File)> = OnceLock::new();
+static IS_INTACT: OnceLock<bool> = OnceLock::new();
 
 /// The apply record of this process.
 pub struct MappedRecord {
@@ -50,7 +51,9 @@ impl Deref for MappedRecord {
 
 impl RecordFile for MappedRecord {
     fn mount_id(&self) -> Option<u64> {
-        self.mount_id
+        // A page that could not be written back may be outdated, and only the first sync reports that.
+        let is_intact = || MAPPING.get().is_some_and(|(_, file)| file.sync_data().is_ok());
+        self.mount_id.filter(|_| *IS_INTACT.get_or_init(is_intact))
     }
 
     fn sync(&self) {
@@ -111,8 +114,7 @@ fn map(dir: &Path, path: &Path) -> io::Result<MappedRecord> {
         let address = mmap(ptr::null_mut(), FILE_BYTES, access, MapFlags::SHARED, &file, 0)?;
         &*address.cast::<ApplyRecord>()
     };
-    // A page that could not be written back may be outdated.
-    let mount_id = file.sync_data().ok().and_then(|()| platform::mount_id(path));
+    let mount_id = platform::mount_id(path);
     MAPPING.get_or_init(|| (ptr::from_ref(record).expose_provenance(), file));
     Ok(MappedRecord { record, mount_id })
 }

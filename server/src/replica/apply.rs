@@ -157,6 +157,7 @@ impl Replica {
             let applied = self.machine.apply(index, &altered, sandbox, &mut sink);
             applied.map_err(|source| FatalError::Apply { index, source })?;
             assert_eq!(self.machine.applied_index(), index, "an entry advances the applied index");
+            sink.ledger.finish_entry();
             sink.refused.iter_mut().for_each(|it| it.record_batch(self.machine.shard()));
             if self.machine.expired() != expired {
                 sink.record_expiry_latency(started);

@@ -46,12 +46,8 @@ impl Replica {
     /// Proposes the outcomes that are due. Those of sent replies are due if `shares_sync` is set.
     #[inline]
     pub(crate) fn report_pops(&mut self, front: &Frontend, shares_sync: bool) {
-        while self
-            .pops
-            .inflight
-            .front()
-            .is_some_and(|(sequence, pops)| self.is_logged(*sequence, pops))
-            && let Some((_, failed)) = self.pops.inflight.pop_front()
+        while let Some((_, failed)) =
+            self.pops.inflight.pop_front_if(|(sequence, _)| self.proposals.is_applied(*sequence))
         {
             self.pops.ledger.close(&failed);
         }
@@ -66,13 +62,6 @@ impl Replica {
             let sequence = self.propose_reports(self.incarnation(), [&sent, &unsent, &unknown]);
             self.pops.inflight.push_back((sequence, [unsent, unknown].concat()));
         }
-    }
-
-    /// Returns whether a report has ended `pops`. If it was rejected with its batch, they are set aside later.
-    fn is_logged(&self, sequence: u64, pops: &[PopId]) -> bool {
-        let is_open =
-            |pop: &PopId| self.machine.is_unconfirmed(self.node_id(), self.incarnation(), *pop);
-        self.proposals.is_applied(sequence) && !self.is_restoring() && !pops.iter().any(is_open)
     }
 
     /// Takes the sent, unsent and unknown pops of an incarnation. Returns the last sequence number.

@@ -310,7 +310,7 @@ impl Model {
         executed: &mut Vec<ExecutedRequest>,
     ) {
         if mode == UnblockMode::Unanswered {
-            self.queues.cancel_delivery(|owner, _| owner == target);
+            self.cancel_pending_pop(target);
         }
         self.remove_waiters(executed, |blocked| blocked.connection() == target);
         self.suspended.remove(&target);

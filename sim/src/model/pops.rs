@@ -100,6 +100,16 @@ impl Model {
         }
     }
 
+    /// Counts no delivery for the pending job of a connection that has closed without its reply.
+    pub(super) fn cancel_pending_pop(&mut self, target: ConnectionId) {
+        if self.eviction.level <= FIRST_LEVEL {
+            self.queues.cancel_delivery(|owner, _| owner == target);
+        }
+        for pop in self.pops.take(|pop| pop.owner == target && pop.job.element.is_none()) {
+            self.end_pop(pop, true);
+        }
+    }
+
     pub(super) fn end_overdue_pops(&mut self) {
         let now = self.stamp;
         for pop in self.pops.take(|pop| pop.due_at.is_some_and(|at| at <= now)) {
@@ -136,10 +146,13 @@ impl Model {
                 self.forget_reply(session, *number);
             }
         } else if let Some(list) = self.set_aside_list(key) {
+            let deadline = self.items.get(&list).map_or(*list_deadline, |item| item.deadline);
             self.push_element(&list, element, !is_from_left);
+            let deadline = deadline.zip(*list_deadline).map(|(one, other)| one.max(other));
+            self.put(&list, Some(Item { deadline, ..self.items[&list].clone() }));
         } else {
             let due_at = Some(self.stamp + REPORT_WAIT_MS);
-            self.pops.unconfirmed.push(UnconfirmedPop { due_at, ..pop });
+            self.pops.unconfirmed.push(UnconfirmedPop { due_at, number: u64::MAX, ..pop });
         }
     }
 

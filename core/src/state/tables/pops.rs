@@ -192,11 +192,6 @@ pub(in crate::state) fn drop_pops(state: &mut State, db: Option<usize>) {
 }
 
 impl Replicated {
-    /// Returns whether a pop still waits for its report.
-    pub fn is_unconfirmed(&self, node: u64, incarnation: u64, pop: PopId) -> bool {
-        self.tables.get(TableId::Pops).get(&pop_key(node, incarnation, pop.request)).is_some()
-    }
-
     /// Returns the unconfirmed pops of a node, each with the incarnation that has logged it.
     pub fn unconfirmed_pops(&self, node: u64) -> Vec<(u64, PopId)> {
         let prefix = node.to_be_bytes();

@@ -42,7 +42,9 @@ fn list_key(state: &Replicated, queue: &[u8]) -> Option<Vec<u8>> {
 pub(crate) fn set_aside(state: &mut State, pop: &Pop<'_>, jobs: &[&[u8]]) -> bool {
     let key = list_key(state, pop.key).filter(|key| can_hold::<List>(state, pop.db, key));
     let Some(key) = key else { return false };
-    if state.keyspace.live(pop.db, &key, state.stamp.time.0).is_none() {
+    let list = state.keyspace.live(pop.db, &key, state.stamp.time.0);
+    let deadline = list.map(|(_, item)| item.record.expires_at);
+    if deadline.is_none() {
         notify_new(state, pop.db, &key, state.stamp.time.0, false);
     }
     let bytes_max = state.configured_limit().map_or(u64::MAX, |limit| limit / LIMIT_DIVISOR);
@@ -59,6 +61,12 @@ pub(crate) fn set_aside(state: &mut State, pop: &Pop<'_>, jobs: &[&[u8]]) -> boo
             dropped += u64::from(list.pop(pop.end).is_some());
         }
     });
+    // The list lasts as long as its jobs would have in their queue.
+    if let Some(location) = state.keyspace.find(pop.db, &key)
+        && deadline.map_or(pop.expires_at != NEVER, |deadline| deadline < pop.expires_at)
+    {
+        state.set_deadline(location, pop.expires_at);
+    }
     state.local.counters.dropped_jobs += dropped;
     notify(state, pop.db, EventClass::List, event, &key);
     true
@@ -74,6 +82,16 @@ pub(in crate::state) fn record_name(state: &mut State, db: usize, key: &[u8]) {
         forget_deleted_lists(state);
         if state.tables.get(TableId::SetAsideLists).len() < NAMES_MAX {
             put_row(state, TableId::SetAsideLists, &key_in_db(db, key), NEVER, Vec::new());
+        }
+    }
+}
+
+/// Follows the lists of two databases that have been swapped.
+pub(in crate::state) fn swap_names(state: &mut State, one: usize, other: usize) {
+    let names: Vec<_> = state.tables.get(TableId::SetAsideLists).keys().cloned().collect();
+    for (db, key) in names.iter().filter_map(|name| split_db(name)) {
+        if db == one || db == other {
+            record_name(state, one + other - db, key);
         }
     }
 }

@@ -181,23 +181,29 @@ fn waiter_survives_leader_but_not_its_gateway() {
     drop(terminated);
 }
 
-/// A client that has closed its write half still gets an available element. Only a command that
-/// would block is cancelled.
+/// A client that has closed its write half looks like one that has left. It gets the job if the reply was
+/// faster, and otherwise the job stays in its list.
 #[test]
-fn half_closed_connection_gets_available_element() {
+fn half_closed_connection_loses_no_available_element() {
     let dir = TempDir::new();
     let node = Node::start(dir.path(), &[]);
     let mut other = node.client();
     for round in 0..20 {
         query(&mut other, "RPUSH q x");
         let mut client = node.client();
-        client.send_raw(b"BLPOP q 1\r\nPING\r\n").expect("send request");
+        client
+            .send_raw(
+                b"PING
+BLPOP q 1
+",
+            )
+            .expect("send request");
         client.shutdown_write().expect("shut down write half");
-        assert_eq!(
-            (next_reply(&mut client), next_reply(&mut client)),
-            ("[q x]".into(), "PONG".into()),
-            "{round}"
-        );
+        assert_eq!(next_reply(&mut client), "PONG");
+        let reply = client
+            .receive()
+            .map_or_else(|_| query(&mut other, "BLPOP q 30"), |it| format_reply(&it));
+        assert_eq!([reply, query(&mut other, "LLEN q")], ["[q x]", "0"], "{round}");
     }
 }
 

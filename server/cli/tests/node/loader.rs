@@ -443,7 +443,8 @@ fn repeated_undo_restores_only_the_queues_that_were_left_out() {
 #[test]
 fn repeated_undo_restores_a_queue_that_was_evicted_after_the_first() {
     let site = Site::new(&CACHE);
-    site.run("RPUSH jobs 1 2; EXPIRE jobs 9999; FLUSHALL");
+    site.fill("RPUSH jobs", 2); // a small key would be spared
+    site.run("EXPIRE jobs 9999; FLUSHALL");
     site.undo(0);
     (0..5).for_each(|round| site.fill(&format!("SET new:{round}:#"), 1000));
     assert_eq!(site.run("CONFIG SET maxmemory 0; EXISTS jobs"), "0");

@@ -7,7 +7,7 @@ use crate::three_nodes::Cluster;
 /// Larger than the buffers of a socket, so that a worker must read before its reply is complete.
 const LARGE_JOB_BYTES: usize = 24 << 20;
 
-fn wait_for_field(node: &Node, field: &str, value: &str) {
+pub(crate) fn wait_for_field(node: &Node, field: &str, value: &str) {
     wait_for(&format!("{field} is {value}"), || (node.info(field)? == value).then_some(()));
 }
 
@@ -83,4 +83,21 @@ fn job_that_was_sent_just_before_a_crash_is_not_queued_again() {
     wait_for_field(&node, "queue_unconfirmed_pops", "0");
     let mut client = node.client();
     assert_eq!([query(&mut client, "KEYS *"), query(&mut client, "LLEN q")], ["[q]", "1"]);
+}
+
+/// The first job leaves during the script, so the record of sent replies must not cover its whole entry.
+#[test]
+fn job_behind_a_script_that_was_running_at_a_crash_is_kept() {
+    let dir = TempDir::new();
+    let mut node = Node::start(dir.path(), &["--busy-reply-threshold", "10"]);
+    let mut first = blocked_client(&node, "BRPOP first 0", 1);
+    let mut second = blocked_client(&node, "BRPOP second 0", 2);
+    let mut producer = node.client();
+    let requests = b"LPUSH first a\r\nEVAL 'for i = 1, 4e7 do end' 0\r\nLPUSH second b\r\n";
+    producer.send_raw(requests).expect("send requests");
+    assert_eq!(next_reply(&mut first), "[first a]");
+    node.kill_and_restart_with(&[]);
+    wait_for_field(&node, "queue_unconfirmed_pops", "0");
+    let kept = query(&mut node.client(), "EXISTS second second:steadfast:unconfirmed");
+    assert!(kept == "1" || second.receive().is_ok(), "the second job is lost");
 }

@@ -5,6 +5,7 @@ use std::process::Command;
 use crate::blocking::blocked_client;
 use crate::harness::{Node, TempDir, next_reply, query, steadfast};
 use crate::once::expect;
+use crate::pops::wait_for_field;
 use crate::three_nodes::Cluster;
 
 #[test]
@@ -16,6 +17,7 @@ fn a_job_returns_when_its_connection_closes_or_its_node_restarts() {
     drop(first);
     assert_eq!(next_reply(&mut second), "[q job]");
     let mut third = blocked_client(&cluster.nodes[2], "BRPOP q 0", 1);
+    wait_for_field(&cluster.nodes[1], "queue_unconfirmed_pops", "0");
     cluster.nodes[1].kill_and_restart_with(&[]);
     assert_eq!(next_reply(&mut third), "[q job]");
     expect(&mut third, &[("QUEUE PENDING q", "deliveries 3"), ("QUEUE ACK", "1")]);
@@ -91,6 +93,7 @@ fn ending_all_workers_at_once_costs_a_job_one_delivery() {
         let pop = format!("FENCED lock {} BRPOP q 0", query(&mut busy, "BSETNX lock me 600000 0"));
         expect(&mut busy, &[("QUEUE SET q", "OK"), ("LPUSH q job", "1"), (&pop, "[q job]")]);
         let _idle: Vec<_> = (1..8).map(|count| blocked_client(&node, "BRPOP q 0", count)).collect();
+        wait_for_field(&node, "queue_unconfirmed_pops", "0");
         end(&mut node);
         expect(
             &mut node.client(),

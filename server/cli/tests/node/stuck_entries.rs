@@ -27,7 +27,7 @@ fn kill_when_stuck_again(node: &mut Node, log: &Path) {
 /// Leaves the record of a node that has died twice in this request.
 fn record_two_deaths(dir: &Path, (index, request): (u64, u64)) {
     let mut record = [0; size_of::<ApplyRecord>() / 8];
-    for word in [0, record.len() - 9] {
+    for word in [0, record.len() - 14] {
         record[word..word + 2].copy_from_slice(&[index, request]);
     }
     let bytes = record.map(u64::to_le_bytes);

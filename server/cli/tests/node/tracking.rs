@@ -172,8 +172,8 @@ fn every_kind_of_change_invalidates() {
     assert_eq!(next_reply(&mut reader), invalidation("h"));
     assert_eq!(query(&mut reader, "HEXISTS h g"), "1");
     assert_eq!(next_reply(&mut reader), invalidation("h"), "field expiry invalidates the key");
-    query(&mut writer, "SET victim 1 EX 3600");
-    assert_eq!(query(&mut reader, "GET victim"), "1");
+    query(&mut writer, &format!("SET victim {} EX 3600", "x".repeat(9000)));
+    assert_eq!(query(&mut reader, "STRLEN victim"), "9000");
     assert_eq!(
         query(&mut writer, "CONFIG SET maxmemory 100kb maxmemory-policy allkeys-random"),
         "OK"
