@@ -446,7 +446,7 @@ fn repeated_undo_restores_a_queue_that_was_evicted_after_the_first() {
     site.fill("RPUSH jobs", 2); // a small key would be spared
     site.run("EXPIRE jobs 9999; FLUSHALL");
     site.undo(0);
-    (0..5).for_each(|round| site.fill(&format!("SET new:{round}:#"), 1000));
+    (0..5).for_each(|round| site.fill(&format!("SETEX new:{round}:# 9999"), 1000));
     assert_eq!(site.run("CONFIG SET maxmemory 0; EXISTS jobs"), "0");
     site.undo(0);
     assert_eq!(site.run("LLEN jobs"), "2");
