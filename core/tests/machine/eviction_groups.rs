@@ -272,3 +272,14 @@ fn level_1_leader_finds_no_group_among_protected_lists() {
     }
     assert_eq!(choose_victims(&world, 1000, 10, 1), []);
 }
+
+#[test]
+fn small_balances_stay_among_entries_with_similar_names() {
+    for (entry, balance) in [("<uuid>", "balance:<uuid>"), ("<user>:<n>", "balance:<n>")] {
+        let mut world = configured_world("maxmemory 1000000 maxmemory-policy allkeys-lru");
+        let balances = if entry == "<uuid>" { 200 } else { 6 };
+        write(&mut world, 0..balances, &format!("SET {balance} 100"));
+        write(&mut world, 0..8000, &format!("SET {entry} {:0>300}", 1));
+        assert_eq!(existing(&world, 0..balances, balance), balances as usize, "{entry}");
+    }
+}

@@ -29,6 +29,8 @@ const OTHER_VALUES_MAX: usize = 4;
 pub(super) const COMMON_DIVISOR: u64 = 32;
 /// So many letters before a number are a part of their own, as in `balance7`.
 const WORD_BYTES_MIN: usize = 3;
+/// So many hexadecimal digits are an ID even if they begin like a word, as those of a UUID can.
+const HEX_BYTES_MIN: usize = 8;
 
 /// What a part of a name consists of.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -68,9 +70,10 @@ impl<'a> Part<'a> {
         let mut end = run_length(name);
         let letters = name[..end].iter().position(u8::is_ascii_digit).unwrap_or(end);
         let ends_in_number = name[letters..end].iter().all(u8::is_ascii_digit);
+        let is_hex = end >= HEX_BYTES_MIN && name[..end].iter().all(u8::is_ascii_hexdigit);
         let characters = if end == 0 {
             Characters::None
-        } else if letters == end || letters >= WORD_BYTES_MIN && ends_in_number {
+        } else if !is_hex && (letters == end || letters >= WORD_BYTES_MIN && ends_in_number) {
             end = letters;
             Characters::Letters
         } else {
@@ -211,13 +214,20 @@ pub(super) struct SampledKey<'a> {
     part: Part<'a>,
     kind: Kind,
     pub(super) stratum: Stratum,
+    own_bytes: u64,
     /// The bytes of the keys that it stands for.
     pub(super) bytes: u64,
 }
 
 impl<'a> SampledKey<'a> {
     pub(super) fn new(item: &ItemRef<'a>, stratum: Stratum, bytes: u64) -> Self {
-        Self { part: Part::first(item.key), kind: kind_of(item), stratum, bytes }
+        Self {
+            part: Part::first(item.key),
+            kind: kind_of(item),
+            stratum,
+            own_bytes: item.used_bytes(),
+            bytes,
+        }
     }
 }
 
@@ -225,11 +235,24 @@ pub(super) fn weight(keys: &[SampledKey<'_>]) -> u64 {
     keys.iter().map(|key| key.bytes).sum()
 }
 
+/// Returns the size below which `keys` have only an uncommon part of their bytes.
+fn smallest_common_size(keys: &mut [SampledKey<'_>]) -> u64 {
+    keys.sort_unstable_by_key(|key| key.own_bytes);
+    let (uncommon, mut bytes) = (weight(keys) / COMMON_DIVISOR, 0);
+    let first = keys.iter().find(|key| {
+        bytes += key.bytes;
+        bytes > uncommon
+    });
+    first.map_or(0, |key| key.own_bytes)
+}
+
 /// Keys of one type with similar names.
 #[derive(Debug)]
 pub(super) struct Group {
     steps: Vec<Step>,
     kind: Kind,
+    /// Smaller keys are not members.
+    key_bytes_min: u64,
     /// Where the keys of the group are common enough to be searched for.
     pub(super) strata: Strata,
     /// The estimated keys and bytes of the group in those strata.
@@ -258,10 +281,15 @@ impl Group {
         }
         keys.sort_unstable_by_key(|key| key.kind);
         let kinds = keys.chunk_by(|one, other| one.kind == other.kind);
-        let kind = kinds.max_by_key(|same| weight(same))?[0].kind;
-        let (strata, usage) = Default::default();
-        let group = Self { steps, kind, strata, usage, competes: false };
-        let keys = sample.extract_if(.., |key| group.matches(key.kind, key.part)).collect();
+        let mut members = kinds.max_by_key(|same| weight(same))?.to_vec();
+        let (kind, (strata, usage)) = (members[0].kind, Default::default());
+        let mut group = Self { steps, kind, key_bytes_min: 0, strata, usage, competes: false };
+        // Among many words, only their size tells `balance:7` from `alice:7`.
+        if group.varies_in(|it| it == Characters::Letters) {
+            group.key_bytes_min = smallest_common_size(&mut members) / 2;
+        }
+        let keys =
+            sample.extract_if(.., |key| group.matches(key.kind, key.part, key.own_bytes)).collect();
         Some((group, keys))
     }
 
@@ -271,18 +299,23 @@ impl Group {
 
     /// Returns whether the names have a part with digits that varies, as those of cache entries do.
     pub(super) fn has_ids(&self) -> bool {
-        let is_id = |it: &Shape| matches!(it.characters, Characters::Digits | Characters::Mixed);
-        self.steps
-            .iter()
-            .any(|it| matches!(it, Step::Variable { shapes, .. } if shapes.iter().any(is_id)))
+        self.varies_in(|it| matches!(it, Characters::Digits | Characters::Mixed))
+    }
+
+    fn varies_in(&self, is_match: fn(Characters) -> bool) -> bool {
+        let has_match = |shapes: &[Shape]| shapes.iter().any(|it| is_match(it.characters));
+        self.steps.iter().any(|it| matches!(it, Step::Variable { shapes, .. } if has_match(shapes)))
     }
 
     pub(super) fn contains(&self, item: &ItemRef<'_>) -> bool {
-        self.matches(kind_of(item), Part::first(item.key)) || is_injected(Canary::GroupsIgnored)
+        self.matches(kind_of(item), Part::first(item.key), item.used_bytes())
+            || is_injected(Canary::GroupsIgnored)
     }
 
-    fn matches(&self, kind: Kind, first: Part<'_>) -> bool {
+    fn matches(&self, kind: Kind, first: Part<'_>, bytes: u64) -> bool {
         let parts = core::iter::successors(Some(first), |part| Some(part.next()));
-        kind == self.kind && self.steps.iter().zip(parts).all(|(step, part)| step.matches(&part))
+        kind == self.kind
+            && bytes >= self.key_bytes_min
+            && self.steps.iter().zip(parts).all(|(step, part)| step.matches(&part))
     }
 }
