@@ -204,7 +204,7 @@ fn list_of_set_aside_jobs_is_bounded_and_never_evicted() {
     let mut cluster = TwoGateways::new();
     cluster.query("CONFIG SET maxmemory 400000 maxmemory-policy allkeys-lru evict-protect no");
     for number in 0..5 {
-        cluster.query(&format!("LPUSH q {number}{}", "x".repeat(10_000)));
+        cluster.query(&format!("LPUSH q {number}{}", "x".repeat(40_000)));
         let unknown = pop(&mut cluster, "BRPOP q 0");
         report(&mut cluster, [&[], &[], &[unknown]]);
     }

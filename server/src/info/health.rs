@@ -267,26 +267,33 @@ fn state_warnings(node: NodeView<'_>) -> Vec<Problem> {
     if machine.is_full() {
         warn(
             "memory-full",
-            "memory is full, so writes are refused with OOM. Delete keys, allow eviction, or \
-             raise `maxmemory` and the memory of the smallest node",
+            "memory is full, so writes are refused with OOM. No key may be evicted. Delete keys, \
+             protect fewer, choose an `allkeys-` policy, or raise `maxmemory` and the memory of the \
+             smallest node",
         );
     }
     if let Some(keys) = node.replica.evicted_prefixes().filter(|_| node.config().evict_warning) {
         warn(
             "evicting-without-ttl",
             &format!(
-                "memory is full, and keys without a TTL are being evicted: {keys}. To keep them, \
-                 set `maxmemory-policy volatile-lru`, name them in `evict-protect-keys`, or add \
-                 memory. If they are cache entries, give them a TTL, or set `evict-warning no`"
+                "keys without a TTL were evicted in the last ten minutes: {keys}. To keep them, add \
+                 memory, or get OOM instead with `maxmemory-policy volatile-lru` or \
+                 `evict-protect-keys`. If they are cache entries, give them a TTL, or start with \
+                 `--evict-warning no`"
             ),
         );
     }
     if let jobs @ 1.. = machine.set_aside_jobs() {
+        let dropped = match machine.statistics().dropped_jobs {
+            0 => String::new(),
+            count => format!(" {count} older job(s) were lost, because a list was full."),
+        };
         warn(
             "jobs-set-aside",
             &format!(
-                "{jobs} job(s) may or may not have reached a worker, and are kept in the lists \"*{}\". \
-                 Move those that have not run back to their queues with LMOVE, and delete the others",
+                "{jobs} job(s) may or may not have reached a worker, and are kept in the lists \"*{}\" \
+                 in the databases of their queues.{dropped} Queue those again that have not run, and \
+                 delete the others (docs/guides/queues.md)",
                 SET_ASIDE_SUFFIX.escape_ascii()
             ),
         );

@@ -22,7 +22,7 @@ use crate::types::{List, ListEnd};
 /// A list keeps at most this many jobs, and this fraction of the memory limit. It always takes the jobs of
 /// the latest pop.
 const JOBS_MAX: usize = 10_000;
-const LIMIT_DIVISOR: u64 = 16;
+const LIMIT_DIVISOR: u64 = 4;
 const NAMES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 1024;
 

@@ -144,7 +144,7 @@ fn evicted_histories_are_reported_and_a_backlog_from_a_dump_stays() {
     assert_eq!(query(&mut node.client(), "LLEN chat:99999"), "1");
     assert!(metric(&node, "evicted_collections") > 7000);
     assert_eq!(metric(&node, "evicted_keys_without_ttl"), metric(&node, "evicted_collections"));
-    let log = wait_for_log(log, "keys without a TTL are being evicted: \"chat:*\". To keep them");
+    let log = wait_for_log(log, "were evicted in the last ten minutes: \"chat:*\". To keep them");
     assert!(log.contains("volatile-lru") && !log.contains("chat:1"), "{log}");
     let warning = node.info("health_problem_0").expect("INFO has the warning");
     assert!(warning.starts_with("warning evicting-without-ttl") && warning.contains("chat:*"));

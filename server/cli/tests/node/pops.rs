@@ -93,11 +93,12 @@ fn job_behind_a_script_that_was_running_at_a_crash_is_kept() {
     let mut first = blocked_client(&node, "BRPOP first 0", 1);
     let mut second = blocked_client(&node, "BRPOP second 0", 2);
     let mut producer = node.client();
-    let requests = b"LPUSH first a\r\nEVAL 'for i = 1, 4e7 do end' 0\r\nLPUSH second b\r\n";
+    let requests = b"LPUSH first a\r\nEVAL 'redis.call([[INCR]], [[n]]) for i = 1, 4e7 do end' 0\r\nLPUSH second b\r\nINCR pushed\r\n";
     producer.send_raw(requests).expect("send requests");
     assert_eq!(next_reply(&mut first), "[first a]");
     node.kill_and_restart_with(&[]);
     wait_for_field(&node, "queue_unconfirmed_pops", "0");
-    let kept = query(&mut node.client(), "EXISTS second second:steadfast:unconfirmed");
-    assert!(kept == "1" || second.receive().is_ok(), "the second job is lost");
+    let lines = ["EXISTS pushed", "EXISTS second second:steadfast:unconfirmed"];
+    let [pushed, kept] = lines.map(|line| query(&mut node.client(), line));
+    assert!(kept >= pushed || second.receive().is_ok(), "the second job is lost");
 }
