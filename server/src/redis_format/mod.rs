@@ -30,8 +30,8 @@ pub(crate) use from_snapshot::SnapshotConverter;
 pub(crate) use guard::REPLACED_SUFFIX;
 pub use input::{InputReader, ReadError};
 pub(crate) use known::{FileStatus, Fingerprint, KnownFiles, is_node_file, is_reserved_name};
-pub use rdb::{OnItem, RdbEntry, RdbItem, RdbReader};
-pub(crate) use rdb::{cluster_of, is_from_save, shard_of};
+pub use rdb::{OnItem, RdbEntry, RdbItem, RdbReader, cluster_of};
+pub(crate) use rdb::{is_from_save, shard_of};
 pub use shard::{CoverageError, ShardSlots, check_coverage};
 pub use value::RdbValueKind;
 

@@ -169,7 +169,7 @@ pub(crate) fn is_from_save(file: impl Read) -> bool {
 }
 
 /// Returns the ID of the cluster that has written this file, if any.
-pub(crate) fn cluster_of(file: impl Read) -> Option<u128> {
+pub fn cluster_of(file: impl Read) -> Option<u128> {
     let fields = read_aux_fields(&mut InputReader::new(file, 0));
     u128::from_str_radix(str::from_utf8(fields.get(CLUSTER.as_bytes())?).ok()?, 16).ok()
 }

@@ -200,8 +200,10 @@ def test_scheduled_backups_replace_old_ones(tool, bucket, binary, processes, nod
     old, port = [f"backup-2020010{day}T000000.000Z.rdb" for day in (1, 2)], free_port()
     # The other files fill the first page of the listing.
     others = [f"another-{number:04}" for number in range(1001)]
-    for name in others + old:
+    for name in others:
         bucket.write(f"scheduled/{name}", b"")
+    for name in old:
+        tool("backup", f"s3://my-bucket/scheduled/{name}", "-p", node.port)
     command = [binary, "backup", "s3://my-bucket/scheduled", "-p", node.port, "--keep", "7d", "--metrics-port", port, "--every"]
     process = processes.start([*command, "1s"])
     wait_until("two backups are done", lambda: process.log.read_text().count("wrote") >= 2)

@@ -57,6 +57,25 @@ fn backup_files_are_verified() {
 }
 
 #[test]
+fn keep_deletes_only_the_backups_of_its_own_cluster() {
+    let (dirs, backups) = ([TempDir::new(), TempDir::new()], TempDir::new());
+    let [own, other] = dirs.each_ref().map(|dir| Node::start(dir.path(), &[]));
+    let file = |day| backups.path().join(format!("backup-2020010{day}T000000.000Z.rdb"));
+    for (day, node) in (1..).zip([&other, &own, &own, &other]) {
+        drop(node.client());
+        assert_tool(&format!("backup -p {}", node.port), &file(day), 0, "wrote");
+    }
+    fs::write(file(5), "damaged").expect("the directory is writable");
+    assert_tool(
+        &format!("backup -p {} --keep 1d", own.port),
+        backups.path(),
+        0,
+        "kept 3 old backups",
+    );
+    assert_eq!([1, 2, 3, 4, 5].map(|day| file(day).exists()), [true, false, true, true, true]);
+}
+
+#[test]
 fn archives_are_verified() {
     let (dir, archive) = (TempDir::new(), TempDir::new());
     let mut node = Node::start(dir.path(), &[]);

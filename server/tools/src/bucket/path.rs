@@ -114,7 +114,7 @@ impl BucketPath {
 
     /// Passes a range of this object to `write`, in consecutive chunks with their offsets. After a
     /// broken connection, the transfer continues where it stopped.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         mut range: Range<u64>,
         write: &mut dyn FnMut(&[u8], u64) -> io::Result<()>,

@@ -135,6 +135,12 @@ impl Download {
         Ok(report.is_none_or(|it| it.encoded_layout.is_some()).then(|| name.to_owned()))
     }
 
+    /// Returns the ID of the node's Raft group, or `None` if the user may not run INFO.
+    pub(crate) fn cluster_id(&mut self, node: &NodeArgs) -> Result<Option<u128>, CliError> {
+        let info = self.0.call(&["INFO", "replication"]).map_err(unanswered(node))?;
+        Ok(u128::from_str_radix(Info::parse(&info.lossy_text()).text("master_replid"), 16).ok())
+    }
+
     /// Tells the node that a backup has been verified and stored, for `INFO` and the console.
     pub(crate) fn report_stored(node: &NodeArgs) -> Result<(), CliError> {
         Self::connect(node)?.0.call(&["REPLCONF", "backup-stored", "1"]).map(drop)

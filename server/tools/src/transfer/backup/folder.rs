@@ -1,12 +1,16 @@
 //! A folder of backups that are named after their times, and the deletion of the old ones. Files
-//! with other names are never touched. The backup of a sharded cluster is itself a folder.
+//! with other names are never touched, nor are the backups of other clusters. The backup of a sharded cluster is itself a folder.
 
+use std::collections::BTreeSet;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
 use chrono::{DateTime, NaiveDateTime};
+use steadfast_server::import::report::counted;
 use steadfast_server::os::TempFile;
+use steadfast_server::redis_format::cluster_of;
 
 use crate::bucket::{BucketPath, IfExists};
 use crate::offline::check::is_shard_file;
@@ -17,11 +21,28 @@ const NAME_FORMAT: &str = "backup-%Y%m%dT%H%M%S%.3fZ.rdb";
 const INCOMPLETE: &str = "incomplete";
 /// The end of the name of an incomplete file.
 const PARTIAL: &str = ".part";
+/// The start of an RDB file that has the ID of its cluster.
+const HEADER_BYTES: u64 = 4096;
 
 /// A local directory or a folder in a bucket.
 pub(super) struct Folder<'a> {
     path: &'a Path,
     bucket: Option<BucketPath>,
+}
+
+/// What a backup is a backup of.
+struct Source {
+    has_all_shards: bool,
+    /// The ID of each Raft group that has written a file.
+    clusters: Vec<u128>,
+}
+
+impl Source {
+    /// Shards come and go, so one common group is enough.
+    fn is_same(&self, other: &Self) -> bool {
+        self.has_all_shards == other.has_all_shards
+            && self.clusters.iter().any(|id| other.clusters.contains(id))
+    }
 }
 
 fn name_at(unix_ms: u64) -> String {
@@ -61,15 +82,63 @@ impl<'a> Folder<'a> {
         self.path.join(name_at(unix_ms))
     }
 
-    /// Returns the time of the newest backup that was taken by `now_ms`.
-    pub(super) fn newest(&self, now_ms: u64) -> io::Result<Option<u64>> {
-        Ok(self.backups()?.iter().filter_map(|name| time_of(name)).filter(|it| *it <= now_ms).max())
+    /// Returns the time of the newest backup that was taken by `now_ms`, and has the data of `cluster`.
+    pub(super) fn newest(&self, now_ms: u64, cluster: u128) -> io::Result<Option<u64>> {
+        let (names, (_, folders)) = (self.backups()?, self.list()?);
+        let times: BTreeSet<_> = names.iter().filter_map(|name| time_of(name)).collect();
+        let is_own = |time: &u64| {
+            self.source_of(*time, &folders).is_ok_and(|it| it.clusters.contains(&cluster))
+        };
+        Ok(times.range(..=now_ms).rev().copied().find(is_own))
     }
 
-    /// Deletes the backups that are not needed to go back by `keep` from `now_ms`.
+    /// Reads the source from the files of a backup. `folders` has the names of the backups of shards.
+    fn source_of(&self, unix_ms: u64, folders: &[String]) -> io::Result<Source> {
+        let name = name_at(unix_ms);
+        if !folders.contains(&name) {
+            return Ok(Source {
+                has_all_shards: false,
+                clusters: self.cluster_of(&name)?.into_iter().collect(),
+            });
+        }
+        let path = self.path.join(name);
+        let shards = Folder::open(&path)?;
+        let files = shards.list()?.0.into_iter().filter(|name| is_shard_file(name));
+        let clusters = files.filter_map(|name| shards.cluster_of(&name).transpose());
+        Ok(Source { has_all_shards: true, clusters: clusters.collect::<io::Result<_>>()? })
+    }
+
+    fn cluster_of(&self, name: &str) -> io::Result<Option<u128>> {
+        let Some(folder) = &self.bucket else {
+            return Ok(cluster_of(fs::File::open(self.path.join(name))?));
+        };
+        let (object, mut header) = (folder.join(name), Vec::new());
+        let length = object.size()?.unwrap_or(0).min(HEADER_BYTES);
+        object.read(0..length, &mut |chunk, _| header.write_all(chunk))?;
+        Ok(cluster_of(&header[..]))
+    }
+
+    /// Deletes the backups that are not needed to go back by `keep` from the one that was taken at `now_ms`,
+    /// if they have the same source.
     pub(super) fn trim(&self, now_ms: u64, keep: Duration) -> io::Result<()> {
-        let (_, folders) = self.list()?;
-        for name in expired(self.backups()?, now_ms.saturating_sub(keep.as_millis() as u64)) {
+        let (mut names, (_, folders)) = (self.backups()?, self.list()?);
+        let (own, oldest_ms) =
+            (self.source_of(now_ms, &folders)?, now_ms.saturating_sub(keep.as_millis() as u64));
+        let is_foreign = |name: &mut String| {
+            let time = time_of(name).filter(|time| *time <= oldest_ms);
+            time.is_some_and(|time| {
+                !self.source_of(time, &folders).is_ok_and(|it| it.is_same(&own))
+            })
+        };
+        let foreign: Vec<_> = names.extract_if(.., is_foreign).collect();
+        if let Some(newest) = foreign.iter().max() {
+            print_result(format!(
+                "kept {} of other servers or of unknown origin, such as {}. Delete those that you no longer need",
+                counted(foreign.len() as u64, "old backup"),
+                self.path.join(newest).display()
+            ));
+        }
+        for name in expired(names, oldest_ms) {
             let folder = folders.iter().find(|it| *it == name.trim_end_matches(PARTIAL));
             let path = self.path.join(folder.unwrap_or(&name));
             let deleted = match folder {

@@ -43,7 +43,7 @@ pub(crate) struct BackupArgs {
     /// Keep running, and take a backup at this interval, such as 6h.
     #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
     every: Option<Duration>,
-    /// After each good backup, delete those that are not needed to go back this far, such as 7d.
+    /// After each good backup, delete this cluster's backups that are not needed to go back this far, such as 7d.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     keep: Option<Duration>,
     /// In a sharded cluster, write one file with only the keys of this node's shard.
@@ -88,7 +88,8 @@ fn repeat(
     mut schedule: Schedule,
 ) -> Result<(), Box<dyn Error>> {
     // A restart continues the schedule, and keeps the age of the last backup.
-    match folder.newest(SystemClock.wall_ms()) {
+    let cluster = Download::connect(&args.node).and_then(|mut it| it.cluster_id(&args.node));
+    match cluster.ok().flatten().map_or(Ok(None), |id| folder.newest(SystemClock.wall_ms(), id)) {
         Ok(Some(newest_ms)) => {
             print_result(format!("the last backup is {}", folder.file_at(newest_ms).display()));
             schedule.record_success(newest_ms);
