@@ -102,7 +102,7 @@ pub struct ReplicationConfig {
     pub secret: ClusterSecret,
     /// Settings of the write-ahead log.
     pub log: LogConfig,
-    /// Whether a member of a multi-node cluster may start from a copy of its data directory.
+    /// Whether a member of a cluster may start from a copy of its data directory.
     pub adopt_copy: bool,
     /// How many bytes of data this node can hold; 0 for no limit. A leader compares it with the
     /// data before it adds this node.

@@ -265,10 +265,11 @@ fn store_error(error: StoreError) -> OpenError {
 }
 
 /// Returns whether the node may start from a copy of its directory. A copy may lack votes and
-/// entries that the node has acknowledged to peers. A single node has no peers, so restoring its
-/// backup is safe.
+/// entries that the node has acknowledged to peers. Even the only member may have got peers, or lost
+/// slots, after the copy was made. A node without `--cluster` has neither, so restoring its backup is safe.
 fn copy_policy(config: &ReplicationConfig, meta: &NodeMeta) -> CopyPolicy {
-    let reject = meta.has_peers() && !config.adopt_copy && !is_injected(Canary::CopyAccepted);
+    let is_member = meta.has_peers() || !config.members.is_empty();
+    let reject = is_member && !config.adopt_copy && !is_injected(Canary::CopyAccepted);
     if reject { CopyPolicy::Reject } else { CopyPolicy::Adopt }
 }
 

@@ -607,6 +607,13 @@ fn a_copy_of_a_member_does_not_start() {
         drop(start(&net, 1, disk).await.stop().await);
         drop(nodes.remove(0).stop().await);
 
+        let net = MemoryNet::new();
+        let first = RunningNode::start(&net, config(1, &[1]), disk_created_at(1)).await.unwrap();
+        wait_for("the only member is registered", || first.is_registered()).await;
+        let copy = MemoryDisk::with_files(first.stop().await.files()).with_creation_times(2);
+        let opened = RunningNode::start(&net, config(1, &[1]), copy).await;
+        assert!(opened.is_err_and(|error| error.to_string().contains("--adopt-copy")));
+
         let alone = RunningNode::start(&net, config(1, &[]), disk_created_at(1))
             .await
             .expect("open should succeed");

@@ -204,7 +204,7 @@ fn shard_that_starts_from_an_old_copy_gives_up_the_slots_that_have_moved() {
 
     shards.nodes[0][0].kill();
     fs::remove_dir_all(&dir).and_then(|()| fs::rename(&copy, &dir)).unwrap();
-    shards.nodes[0][0].restart();
+    shards.nodes[0][0].restart_once_with(&["--adopt-copy"]);
     let mut a = shards.client(0);
     wait_for("the shard is repaired", || {
         query(&mut a, &format!("GET {key}")).starts_with("-MOVED").then_some(())

@@ -79,6 +79,23 @@ fn recovered_shard_serves_only_once_it_has_replaced_the_old_group() {
 }
 
 #[test]
+fn recovery_of_a_replaced_group_needs_accept_loss() {
+    let mut shards = Shards::start(2, 1, &[]);
+    let [mut second, third] = ["second", "third"].map(|dir| {
+        recover(&shards, "b1", dir);
+        start_shard(&shards, "b", dir)
+    });
+    shards.nodes[1][0].kill();
+    let a = &shards.nodes[0][0];
+    check(Some(a), &replace(&[("b", &second)], " --confirm-stopped"), 0, "");
+    assert_eq!(ask(&second, "SET foo later"), "OK");
+    second.kill();
+    wait_for("shard b is reported", || (run(Some(a), "shard status").0 == 2).then_some(()));
+    check(Some(a), &replace(&[("b", &third)], " --confirm-stopped"), 1, "add --accept-loss");
+    check(Some(a), &replace(&[("b", &third)], " --confirm-stopped --accept-loss"), 0, "");
+}
+
+#[test]
 fn drill_with_all_shards_is_a_deployment_of_its_own() {
     let shards = Shards::start(2, 1, &[]);
     let (a, b) = (&shards.nodes[0][0], &shards.nodes[1][0]);
@@ -112,7 +129,7 @@ fn plain_copy_changes_neither_addresses_nor_settings() {
     for (shard, name) in ["a", "b"].into_iter().enumerate() {
         let (dir, log) = (format!("copy-{name}"), format!("{}/{name}.log", path_of(&shards)));
         copy_node_dir(&shards, &format!("{name}1"), &dir);
-        let flags = ["--maxmemory-policy", "allkeys-lfu", "--logfile", &log];
+        let flags = ["--maxmemory-policy", "allkeys-lfu", "--logfile", &log, "--adopt-copy"];
         let _copy = start_shard_with(&shards, name, &dir, &flags);
         wait_for_log(&log, "this node may be a copy");
         let (own, other) = (&shards.nodes[shard][0], &shards.nodes[1 - shard][0]);
@@ -282,7 +299,7 @@ fn first_shard_from_an_old_copy_yields_to_a_later_shard() {
     let (shards, [mut a, b]) = grown_deployment();
     let [dir, copy] = ["a1", "copy"].map(|name| shards.dir.path().join(name));
     fs::remove_dir_all(&dir).and_then(|()| fs::rename(copy, &dir)).expect("replace the directory");
-    a.restart();
+    a.restart_once_with(&["--adopt-copy"]);
     wait_for_reply(&a, "GET foo", &moved_to(&b));
     wait_for_reply(&a, "ACL USERS", "[default]");
 }

@@ -146,8 +146,9 @@ pub(crate) enum ShardError {
     )]
     NotConfirmedStopped,
     #[error(
-        "the new group of shard {0} is empty, or was replaced before, so it lacks keys and locks of \
-         that shard. Nothing was changed. To use it anyway, add --accept-loss"
+        "the new group of shard {0} is empty, or has the data of a group that was replaced since. It \
+         lacks the later keys and locks of that shard. Nothing was changed. Recover the newest group, \
+         or add --accept-loss"
     )]
     LacksData(String),
     #[error(

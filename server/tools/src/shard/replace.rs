@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use steadfast_core::shard::{CONFIGURATION_SHARD, Layout, Shard, ShardState};
+use steadfast_core::shard::{BatchPhase, CONFIGURATION_SHARD, Layout, Shard, ShardState, SlotSet};
 use steadfast_replication::ports::Clock;
 use steadfast_server::os::SystemClock;
 use steadfast_status::ListedShard;
@@ -29,7 +29,7 @@ pub(super) struct ReplaceOptions {
     /// Confirm that the old nodes are stopped. A new deployment does not need this.
     #[arg(long)]
     confirm_stopped: bool,
-    /// Accept a new group that is empty, or that was replaced before.
+    /// Accept a new group that is empty, or whose data is from a group that was replaced since.
     #[arg(long)]
     accept_loss: bool,
     /// How long to wait until the shards serve.
@@ -144,10 +144,9 @@ fn entry_of(
         _ if group.is_unsharded => return Err(ShardError::NotNew(name())),
         _ if own.is_some_and(|own| own != at) => return Err(ShardError::WasRemoved(name())),
         _ if own.is_none() => true,
-        // The operator has accepted the loss of a recovery, or that of an earlier run.
-        ShardState::Detached => false,
         _ if (&current.cluster_id, &current.nodes) == (&entry.cluster_id, &entry.nodes) => false,
         ShardState::Retired => true,
+        // A recovery keeps the generation of the group that it has read.
         _ => group.layout.shards()[at].generation < current.generation,
     };
     if lacks_data && !options.accept_loss { Err(ShardError::LacksData(name())) } else { Ok(entry) }
@@ -222,6 +221,20 @@ fn check_stopped(
     Ok(())
 }
 
+/// Returns the slots whose keys are lost with the shard at `position`. The source of a committed batch never
+/// takes it back, and `first` may not know yet of a batch that has ended.
+fn lost_slots(first: &Layout, others: &[ShardNode], position: usize) -> SlotSet {
+    let layouts: Vec<_> =
+        [first].into_iter().chain(others.iter().map(|it| &it.report.layout)).collect();
+    let mut slots = Layout::combine(&layouts).as_ref().unwrap_or(first).slots_of(position);
+    for batch in layouts.iter().filter_map(|layout| layout.outgoing()) {
+        if batch.target as usize == position && batch.phase() == BatchPhase::Committed {
+            slots.set(batch.slots(), true);
+        }
+    }
+    slots
+}
+
 /// Removes the lost shard `name`, and waits until the configuration shard serves its slots. Returns the
 /// message for the operator.
 pub(super) fn give_up(
@@ -247,7 +260,8 @@ pub(super) fn give_up(
     }
     let mut first = ShardClient::new(first, options.timeout());
     let layout = first.layout();
-    let slots = layout.position_of(name.as_bytes()).map(|at| layout.slots_of(at));
+    let others = find_others(first.args(), &[first.report()]);
+    let slots = layout.position_of(name.as_bytes()).map(|at| lost_slots(layout, &others, at));
     if layout.shards().iter().all(|shard| shard.name != name) {
         return Err(ShardError::UnknownShard(name.to_owned()));
     }
@@ -272,7 +286,6 @@ pub(super) fn give_up(
     if first.layout().is_detached() {
         return Ok(format!("shard {name} was given up. Now run `steadfast shard replace`"));
     }
-    let others = find_others(first.args(), &[first.report()]);
     let others = others.into_iter().map(|node| ShardClient::new(node, options.timeout()));
     let mut shards: Vec<_> = [first].into_iter().chain(others).collect();
     shards.retain(|shard| shard.name() != name && !shard.layout().is_removed());

@@ -7,7 +7,7 @@ use super::keys::{assert_keys, assert_keys_of_shards};
 use super::stages::Stage;
 use super::{check_replies, copy, golden_dir, recover, start};
 use crate::harness::{Node, TempDir};
-use crate::shard_tools::{check, create, start_shard};
+use crate::shard_tools::{check, create, start_shard_with};
 use crate::shards::Shards;
 
 /// A node would otherwise delete the recorded history as soon as it starts.
@@ -66,7 +66,7 @@ fn check_interrupted_move(name: &str) {
         let shards = Shards { nodes: Vec::new(), dir: TempDir::new() };
         let mut nodes = ["a", "b"].map(|shard| {
             copy(&fixture.join(shard), &shards.dir.path().join(shard));
-            start_shard(&shards, shard, shard)
+            start_shard_with(&shards, shard, shard, &["--adopt-copy"])
         });
         nodes.chunks_mut(1).for_each(|group| stage.reach(&release(), group));
         let [a, b] = &nodes;
