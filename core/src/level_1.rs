@@ -36,6 +36,11 @@ pub(crate) const fn pops_at_once(level: u32) -> bool {
     level == FIRST_LEVEL
 }
 
+/// Whether a member's flags are applied even if another change has come first.
+pub(crate) const fn ignores_expected_values(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
 /// A blocking pop marks at most this many of its keys as queues.
 pub(crate) const RECORDED_QUEUES_MAX: usize = 256;
 

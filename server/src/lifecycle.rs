@@ -57,6 +57,13 @@ pub(crate) enum FatalError {
          megabytes, check that all nodes have enough free memory."
     )]
     StartConfigNotApplied,
+    #[error(
+        "this node's flags and files change {0}, but the cluster has other credentials than this \
+         node had before. The new ones may be outdated, so nothing was changed. Configure the \
+         credentials that the cluster has now, or start once with --reapply-config to replace them \
+         on all nodes."
+    )]
+    OutdatedCredentials(String),
     #[error("cannot listen for other shards on {host}:{port}: {source}. Check --cluster-port")]
     ShardPort { host: String, port: u16, source: std::io::Error },
     #[error(

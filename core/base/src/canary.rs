@@ -67,8 +67,8 @@ pub enum Canary {
     StartupSettingsNotReplicated,
     /// A member that restarts without a flag resets that setting on all nodes.
     MissingFlagResets,
-    /// A member that restarts without a flag forgets its value, and applies it again when it returns.
-    MissingFlagForgotten,
+    /// A member applies a changed flag although the cluster has moved on from its previous one.
+    OutdatedFlagApplied,
     /// Locks are evicted like any other key.
     LocksEvicted,
     /// Keys that match `evict-protect-keys` are evicted like any other key.

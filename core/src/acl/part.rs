@@ -3,6 +3,7 @@
 //! that changed.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::{DEFAULT, User, Users, hash_password};
 
@@ -44,6 +45,13 @@ impl Users {
             return Self::default();
         }
         Self::default().with_default(User::initial().with_password(hash_password(password)))
+    }
+
+    /// Encodes the default users with this `part`.
+    pub fn encode_part(&self, part: AclPart) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        Self::default().with(part, self).write(&mut bytes);
+        bytes
     }
 
     /// Replaces `part` with the corresponding part of `source`.

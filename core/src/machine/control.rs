@@ -221,6 +221,9 @@ pub struct StartValue {
     /// The value. That of an ACL part is encoded by [`crate::acl::Users::write`].
     #[prost(bytes = "vec", tag = "2")]
     pub value: Vec<u8>,
+    /// If set, the SHA-256 of the value that the cluster must still have.
+    #[prost(bytes = "vec", optional, tag = "3")]
+    pub expected: Option<Vec<u8>>,
 }
 
 /// The arguments of [`Control::Settle`].

@@ -9,19 +9,30 @@
 use super::Sink;
 use super::control::{StartConfig, StartValue};
 use super::reports::{is_local_node, report_users};
-use crate::acl::{AclPart, Users};
+use crate::acl::{AclPart, Users, hash_password};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::commands::TABLE;
+use crate::level_1;
 use crate::shard;
 use crate::state::State;
 use crate::state::settings::Settings;
 
-/// Returns the settings and the users after these changes, or `None` if any of them is invalid.
+/// Returns the settings and the users after these changes, or `None` if any of them is invalid or outdated.
 fn changed_values(state: &State, values: &[StartValue]) -> Option<(Settings, Users)> {
     let (mut settings, mut users) = (state.settings().clone(), state.users().clone());
-    for StartValue { name, value } in values {
-        match AclPart::from_name(name.as_bytes()) {
+    for StartValue { name, value, expected } in values {
+        let part = AclPart::from_name(name.as_bytes());
+        if let Some(expected) =
+            expected.as_ref().filter(|_| !level_1::ignores_expected_values(state.level))
+        {
+            let current = match part {
+                Some(part) => state.users().encode_part(part),
+                None => state.settings().all().find(|(it, _)| it == name)?.1.into_bytes(),
+            };
+            (hash_password(&current) == **expected).then_some(())?;
+        }
+        match part {
             Some(part) => {
                 users = users.with(part, &Users::read(value, &TABLE.at_level(state.level))?);
             }
@@ -35,7 +46,7 @@ fn changed_values(state: &State, values: &[StartValue]) -> Option<(Settings, Use
 /// Applies the values and stores the start record of `node`.
 ///
 /// # Errors
-/// A value is invalid. Nothing was changed.
+/// A value is invalid, or the cluster no longer has the expected one. Nothing was changed.
 pub(super) fn apply_start_config(
     state: &mut State,
     node: u64,

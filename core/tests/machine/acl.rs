@@ -288,7 +288,11 @@ fn startup_values_and_record_are_applied_atomically() {
     Users::from_password(b"secret").write(&mut password);
     let configure = |world: &mut World, maxmemory: &[u8]| {
         let values = [("requirepass", &password[..]), ("maxmemory", maxmemory)];
-        let values = values.map(|(name, it)| StartValue { name: name.into(), value: it.into() });
+        let values = values.map(|(name, it)| StartValue {
+            name: name.into(),
+            value: it.into(),
+            expected: None,
+        });
         let config = StartConfig { record: Some(b"record".into()), values: values.into() };
         world.control(&Control::Configure(config)).replies().concat()
     };

@@ -1,7 +1,9 @@
 //! The answers that level 2 corrects. Each test also pins the answer of level 1, on the same state
 //! before the upgrade is finalized.
 
+use steadfast_core::acl::hash_password;
 use steadfast_core::entry::{FIRST_LEVEL, encode_level};
+use steadfast_core::machine::control::{Control, StartConfig, StartValue};
 use steadfast_lua::LuaEngine;
 
 use crate::world::{TestSandbox, World, split_args};
@@ -121,4 +123,18 @@ fn large_field_stays_searchable_when_another_field_expires() {
     world.now += 100;
     world.entry(&[]);
     assert_eq!(world.read("FT.SEARCH i words NOCONTENT"), "[:1 doc]");
+}
+
+#[test]
+fn start_value_applies_only_over_the_expected_one() {
+    let configure = |world: &mut World, expected: &str, value: &str| {
+        let expected = Some(hash_password(expected.as_bytes()).to_vec());
+        let values = vec![StartValue { name: "once-window".into(), value: value.into(), expected }];
+        world.control(&Control::Configure(StartConfig { record: None, values }));
+        world.machine.settings().all().find(|(name, _)| *name == "once-window").unwrap().1
+    };
+    let mut world = before_upgrade();
+    assert_eq!(configure(&mut world, "1", "7"), "7");
+    finalize(&mut world);
+    assert_eq!([configure(&mut world, "1", "8"), configure(&mut world, "7", "9")], ["7", "9"]);
 }

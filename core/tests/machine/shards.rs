@@ -196,7 +196,7 @@ fn definitions_change_in_the_first_shard_and_are_copied_in_order() {
     let recorded = b.world.control(&Control::InstallDefinitions(damaged));
     assert_eq!(recorded.replies(), ["-ERR syntax error"]);
     assert_eq!(version(&b), version(&a));
-    let values = vec![StartValue { name: "once-window".into(), value: "6".into() }];
+    let values = vec![StartValue { name: "once-window".into(), value: "6".into(), expected: None }];
     let flags = Control::Configure(StartConfig { record: None, values });
     assert_eq!(code(b.world.control(&flags).replies()[0]), "-TRYAGAIN");
     assert_eq!(a.control(&flags).replies(), ["Ok"]);

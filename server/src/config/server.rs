@@ -137,10 +137,9 @@ pub(super) const SECURITY: &[Directive] = &[
     directive(
         "reapply-config",
         ValueSyntax::YesNo,
-        "force this node's replicated settings and ACL users onto the cluster. They are applied \
-         even if they have not changed since the last startup, and the user `default` is reset to \
-         match this node's flags and files. Set it for a single startup only, for example to \
-         recover from a lost password",
+        "force the replicated settings and ACL users in this node's flags and files onto the \
+         cluster, whatever values it has now. A new password also resets the rules of the user \
+         `default`. Set it for a single startup only, for example to recover from a lost password",
         Effect::Startup(YesNo(|c| &c.reapply_config, |c| &mut c.reapply_config)),
     ),
     directive(
@@ -430,10 +429,9 @@ pub(super) const STORAGE: &[Directive] = &[
     directive(
         "adopt-copy",
         ValueSyntax::YesNo,
-        "allow a cluster member to start from a copy of its data directory. This is safe only if \
-         the node was stopped when the copy was made and has not run since, or if all nodes are \
-         restored from copies together. A single node needs this setting only if other nodes \
-         joined after the copy was made and you want the copy to override their data",
+        "allow a node with `cluster` to start from a copy of its data directory. This is safe only \
+         if the node was stopped when the copy was made and has not run since, or if all nodes are \
+         restored from copies together",
         Effect::Startup(YesNo(|c| &c.adopt_copy, |c| &mut c.adopt_copy)),
     ),
     directive(

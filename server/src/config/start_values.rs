@@ -58,7 +58,7 @@ impl ConfigSources {
     /// Records the passwords of `default` in `users`.
     pub(super) fn add_passwords(&mut self, users: &Users) {
         let part = AclPart::DefaultPasswords;
-        self.candidates.push((part.name(), hash_of(&value_of(part, users)).into()));
+        self.candidates.push((part.name(), hash_of(&users.encode_part(part)).into()));
     }
 }
 
@@ -125,6 +125,14 @@ impl StartRecord {
         self.hashes.is_empty()
     }
 
+    /// Returns whether the cluster still has the last value that the node was given for `name`, or the
+    /// default if it was given none.
+    pub(crate) fn is_current(&self, name: &str, current: &ReplicatedValues) -> bool {
+        let default = || hash_of(&values_of(&Settings::default(), &Users::default())[name]);
+        self.hashes.get(name).cloned().unwrap_or_else(default) == hash_of(&current[name])
+            || is_injected(Canary::OutdatedFlagApplied)
+    }
+
     fn has(&self, name: &str) -> bool {
         self.hashes.contains_key(name)
     }
@@ -169,14 +177,16 @@ impl ConfiguredValues {
             // A node that had `--cluster` may have lost that flag together with the others.
             let may_reset = previous.has(name) && !previous.is_member;
             match kind {
-                StartKind::Reapply => {
-                    is_given
-                        || may_reset && !self.given.is_member
-                        || part.is_some_and(|part| part != AclPart::OtherUsers)
+                // A new password must end a lockout, in which `default` may be disabled.
+                StartKind::Reapply if self.given.is_member => {
+                    let password = self.given.hashes.get(AclPart::DefaultPasswords.name());
+                    let is_new = password.is_some()
+                        && password != previous.hashes.get(AclPart::DefaultPasswords.name());
+                    is_given || part == Some(AclPart::DefaultRules) && is_new
                 }
                 // A password is useless while `default` is disabled, so the user's rules are
                 // applied too.
-                StartKind::Single => {
+                StartKind::Single | StartKind::Reapply => {
                     let has_password = self.given.has(AclPart::DefaultPasswords.name());
                     is_given || may_reset || part == Some(AclPart::DefaultRules) && has_password
                 }
@@ -216,7 +226,7 @@ impl ConfiguredValues {
     /// missing, so that the value does not count as new when it returns.
     pub(crate) fn record_after(&self, kind: &StartKind, previous: &StartRecord) -> StartRecord {
         let mut record = self.given.clone();
-        if matches!(kind, StartKind::Restart) && !is_injected(Canary::MissingFlagForgotten) {
+        if matches!(kind, StartKind::Restart) {
             let is_missing = |name: &str| !self.is_ordered(name, previous);
             let password = AclPart::DefaultPasswords.name();
             let has_same_password = is_missing(password)
@@ -338,14 +348,8 @@ pub(crate) fn describe_value(name: &str) -> &str {
 
 /// Returns all replicated values, in the format that `Control::Configure` takes.
 pub(crate) fn values_of(settings: &Settings, users: &Users) -> ReplicatedValues {
-    let parts = AclPart::ALL.map(|part| (part.name(), value_of(part, users)));
+    let parts = AclPart::ALL.map(|part| (part.name(), users.encode_part(part)));
     settings.all().map(|(name, value)| (name, value.into_bytes())).chain(parts).collect()
-}
-
-fn value_of(part: AclPart, users: &Users) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    Users::default().with(part, users).write(&mut bytes);
-    bytes
 }
 
 fn hash_of(value: &[u8]) -> String {
@@ -454,8 +458,10 @@ mod tests {
             (Restart, "--user default on >a ~* &* +@all", a, b, "requirepass"),
             (Join, "", locked, "--maxmemory 1mb --requirepass a", ""),
             (Reapply, one, two, one, "maxmemory"),
-            (Reapply, a, a, "", "requirepass"),
-            (Reapply, "", locked, "", "default-user requirepass"),
+            (Reapply, a, a, "", ""),
+            (Reapply, "", locked, "", ""),
+            (Reapply, a, locked, a, "requirepass"),
+            (Reapply, a, locked, b, "default-user requirepass"),
         ] {
             let load = if matches!(kind, Single) { configured } else { member };
             let changes =

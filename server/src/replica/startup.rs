@@ -3,7 +3,7 @@
 //! users. It serves clients only after that entry has committed, and if the data fits
 //! (`capacity.rs`). `config/start_values.rs` decides which values to apply.
 
-use steadfast_core::acl::AclPart;
+use steadfast_core::acl::{AclPart, hash_password};
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::control::{Control, StartConfig, StartValue};
 use steadfast_core::shard::{CONFIGURATION_SHARD, Layout};
@@ -21,8 +21,9 @@ use crate::lifecycle::FatalError;
 pub(crate) struct Startup {
     /// The sequence number of the last request.
     sequence: u64,
-    /// The start record in the request that must commit before the node serves clients.
-    awaited_record: Option<Vec<u8>>,
+    /// The start record in the request that must commit before the node serves clients, and the values
+    /// that the cluster had before.
+    awaited_record: Option<(Vec<u8>, ReplicatedValues)>,
     /// Set while startup only waits for the cluster to accept this node's capacity.
     is_configured: bool,
     /// Whether a command has saved or loaded a file since the start record was last updated.
@@ -81,10 +82,14 @@ impl Startup {
             None if self.is_configured => {}
             None if front.lifecycle.is_importing() => self.prepare_import(replica, front),
             None => self.apply_configured(replica, front),
-            Some(record)
+            Some((record, _))
                 if record == replica.machine.gateways().start_record(replica.node_id()) =>
             {
                 self.is_configured = true;
+            }
+            // Another change has come first.
+            Some((_, before)) if before != replicated_values(replica) => {
+                self.apply_configured(replica, front)
             }
             Some(_) => replica.stop(front, Err(FatalError::StartConfigNotApplied)),
         }
@@ -200,6 +205,17 @@ impl Startup {
         if self.shared_changes == SharedChanges::Applied {
             changes.clear(); // any difference comes from a later change
         }
+        let current = replicated_values(replica);
+        if let (StartKind::Restart, Some(previous)) = (&kind, &previous) {
+            let outdated = changes.extract_if(.., |name, _| !previous.is_current(name, &current));
+            let credentials =
+                outdated.filter(|(name, _)| AclPart::from_name(name.as_bytes()).is_some());
+            let names: Vec<_> = credentials.map(|(name, _)| describe_value(name)).collect();
+            if !names.is_empty() {
+                return replica
+                    .stop(front, Err(FatalError::OutdatedCredentials(names.join(" and "))));
+            }
+        }
         if changes.is_empty() && is_recorded {
             self.is_configured = true;
             return;
@@ -214,8 +230,8 @@ impl Startup {
             && front.env.config().users.is_default_open()
         {
             tracing::warn!(
-                "removing the password of the user `default` on all nodes, because this node's \
-                 flags and config files do not specify one"
+                "removing the password of the user `default`, because this node's flags and config \
+                 files do not specify one"
             );
         }
         // A recovered configuration shard must not change old definitions, which would then spread.
@@ -223,11 +239,12 @@ impl Startup {
             !layout.is_serving() || layout.local_index().is_some_and(|it| it != CONFIGURATION_SHARD)
         };
         if !changes.is_empty() && replica.machine.shard().is_some_and(is_shared) {
-            self.shared_changes = SharedChanges::Due(start_config(None, changes));
+            self.shared_changes =
+                SharedChanges::Due(start_config(None, changes, &ReplicatedValues::new()));
             return;
         }
         let record = record.encode(replica.incarnation());
-        self.awaited_record = Some(record.clone());
+        self.awaited_record = Some((record.clone(), current));
         self.propose_start_config(replica, record, changes);
     }
 
@@ -255,13 +272,22 @@ impl Startup {
         record: Vec<u8>,
         changes: ReplicatedValues,
     ) {
-        let control = Control::Configure(start_config(Some(record), changes));
+        let control =
+            Control::Configure(start_config(Some(record), changes, &replicated_values(replica)));
         self.sequence = replica.propose_control_until(UnixMillis(u64::MAX), &control);
     }
 }
 
-fn start_config(record: Option<Vec<u8>>, changes: ReplicatedValues) -> StartConfig {
-    let values = changes.into_iter().map(|(name, value)| StartValue { name: name.into(), value });
+/// The changes apply only if the cluster still has those of its values that are in `current`.
+fn start_config(
+    record: Option<Vec<u8>>,
+    changes: ReplicatedValues,
+    current: &ReplicatedValues,
+) -> StartConfig {
+    let values = changes.into_iter().map(|(name, value)| {
+        let expected = current.get(name).map(|it| hash_password(it).to_vec());
+        StartValue { name: name.into(), value, expected }
+    });
     StartConfig { record, values: values.collect() }
 }
 

@@ -553,7 +553,7 @@ pub const ALL: &[CanarySpec] = &[
     snapshots::LACKS_DELETIONS,
     settings::STARTUP_SETTINGS_NOT_REPLICATED,
     settings::MISSING_FLAG_RESETS,
-    settings::MISSING_FLAG_FORGOTTEN,
+    settings::OUTDATED_FLAG_APPLIED,
     settings::SNAPSHOT_LACKS_START_RECORDS,
     settings::SNAPSHOT_LACKS_HIGH_DATABASES,
     snapshots::UNFROZEN,

@@ -32,10 +32,10 @@ pub(super) const MISSING_FLAG_RESETS: CanarySpec = CanarySpec::new(
     &["start-values"],
 )
 .found_in("forgotten-flags", 10);
-pub(super) const MISSING_FLAG_FORGOTTEN: CanarySpec = CanarySpec::new(
-    "missing-flag-forgotten",
-    InjectedBug::Product(Canary::MissingFlagForgotten),
-    "an old flag that was missing for one start undoes a later change",
+pub(super) const OUTDATED_FLAG_APPLIED: CanarySpec = CanarySpec::new(
+    "outdated-flag-applied",
+    InjectedBug::Product(Canary::OutdatedFlagApplied),
+    "a member that has missed several changes brings back an earlier password or setting",
     &["start-values"],
 )
 .found_in("forgotten-flags", 30);

@@ -1,5 +1,5 @@
 //! `start-values`: no restart changes a password, the users or a policy, unless its flags have a new
-//! value. The operator never orders a default, or the same value twice (`world/flags.rs`). So a value
+//! value. The operator never orders a default, and never takes a node back (`world/flags.rs`). So a value
 //! that the cluster has left behind must never return.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,10 +59,6 @@ impl StartValuesChecker {
 }
 
 fn values_of(settings: &Settings, users: &Users) -> Vec<(&'static str, Vec<u8>)> {
-    let parts = AclPart::ALL.map(|part| {
-        let mut bytes = Vec::new();
-        Users::default().with(part, users).write(&mut bytes);
-        (part.name(), bytes)
-    });
+    let parts = AclPart::ALL.map(|part| (part.name(), users.encode_part(part)));
     settings.all().map(|(name, value)| (name, value.into_bytes())).chain(parts).collect()
 }

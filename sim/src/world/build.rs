@@ -22,7 +22,7 @@ use turmoil::{Builder, Sim};
 
 use super::drive::DEADLINE;
 use super::expected_exits::RecentDiskError;
-use super::flags::{LOGIN, OperatorFlags};
+use super::flags::{LOGIN, OperatorFlags, REFUSED_MESSAGE};
 use super::poison::{Poisons, ProcessObserver};
 use super::service;
 use super::stops::CLEAN_EXIT;
@@ -489,6 +489,7 @@ fn add_node(
         let config = config_at_start(&config, start, next_release.get(), memory_limit.get());
         let (switch, ended) = (Rc::clone(&switch), Rc::clone(&exit_slot));
         let (mounted, trace) = (Rc::clone(&mounted), SharedTrace::clone(&shared_recorder.trace));
+        let was_refused = host.flags.as_ref().map(|flags| Rc::clone(&flags.borrow().was_refused));
         let (shutdown_sender, shutdown_receiver) = oneshot::channel();
         *shutdown_signal.borrow_mut() = Some(shutdown_sender);
         async move {
@@ -503,6 +504,7 @@ fn add_node(
             }
             let exit_message =
                 end.map_or_else(|error| error.to_string(), |()| CLEAN_EXIT.to_owned());
+            was_refused.inspect(|it| it.set(exit_message.contains(REFUSED_MESSAGE)));
             *ended.borrow_mut() = Some(exit_message);
             pending().await
         }

@@ -8,10 +8,12 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::expected_exits::{self, RecentDiskError};
+use super::flags::REFUSED_MESSAGE;
 use super::{LONG_DELAY, NodeHandle, World};
 use crate::base::Violation;
 use crate::base::fault_counts;
 use crate::ports::disk::IoEvent;
+use crate::scenario::FORGOTTEN_FLAGS;
 use crate::trace::{Actor, EventKind, SharedTrace, record_event_at};
 
 /// The delay before the supervisor restarts a process that exited on its own.
@@ -255,6 +257,8 @@ impl World<'_> {
                 self.removed_members.remove(&id);
             }
             if was_removed
+                || self.plan.header.scenario == FORGOTTEN_FLAGS
+                    && exit_message.contains(REFUSED_MESSAGE)
                 || self.poisons.borrow().explains_exit(&exit_message)
                 || disk_error.explains_exit(&exit_message, damage, self.lacks_reserve(index))
             {

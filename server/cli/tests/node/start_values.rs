@@ -95,7 +95,7 @@ fn acl_file_takes_effect_after_restart() {
 }
 
 /// A changed password replaces the old one, and adding a user does not affect it. In a cluster, removing
-/// the flags removes the password only with `--reapply-config`.
+/// the flags never removes the password.
 #[test]
 fn requirepass_follows_the_flags() {
     on_one_and_three(|nodes| {
@@ -113,11 +113,29 @@ fn requirepass_follows_the_flags() {
                 "note: node 1: the flags and files lack the ACL users",
             );
             restart_first(nodes, &["--reapply-config"]);
-            assert_logins(nodes, &["", "bob b"], &[]);
+            assert_logins(nodes, &["new", "bob b"], &[""]);
         } else {
             assert_logins(nodes, &[""], &["bob b"]);
         }
     });
+}
+
+#[test]
+fn changed_flag_applies_only_while_the_cluster_has_the_previous_one() {
+    let mut cluster = Cluster::start(&["--requirepass", "first", "--maxmemory", "16000000"]);
+    assert_logins(&cluster.nodes, &["first"], &[]);
+    run(
+        &mut log_in(&cluster.nodes[1], "first"),
+        "CONFIG SET requirepass current maxmemory 32000000",
+    );
+    cluster.nodes[0].kill();
+    cluster.nodes[0].restart_once_with(&["--requirepass", "leaked"]);
+    assert_eq!(cluster.nodes[0].exit_code(), Some(1));
+    cluster.nodes[0].restart_once_with(&["--requirepass", "current", "--maxmemory", "8000000"]);
+    assert_logins(&cluster.nodes, &["current"], &["first", "leaked"]);
+    let reply = query(&mut log_in(&cluster.nodes[0], "current"), "CONFIG GET maxmemory");
+    assert_eq!(reply, "[maxmemory 32000000]");
+    wait_for_status(&cluster.nodes[1], &["-a", "current"], 0, "not `8000000` as in the flags");
 }
 
 #[test]
@@ -162,7 +180,7 @@ fn reapply_config_ends_a_lockout() {
 }
 
 /// The next startup does not treat the output of CONFIG REWRITE as a change, but does apply a later
-/// edit of `requirepass` in that file.
+/// edit of `requirepass` in that file, once the cluster has the rewritten password again.
 #[test]
 fn a_rewritten_file_can_be_edited() {
     let (dir, ports) = (TempDir::new(), [free_port(), free_port(), free_port()]);
@@ -181,6 +199,7 @@ fn a_rewritten_file_can_be_edited() {
     }
     restart_first(&mut nodes, &[]);
     assert_logins(&nodes, &["third"], &["first", "second"]);
+    run(&mut log_in(&nodes[0], "third"), "CONFIG SET requirepass second");
     let text = fs::read_to_string(&file).expect("the file was rewritten");
     fs::write(&file, text.replace("second", "fourth")).expect("the directory is writable");
     restart_first(&mut nodes, &[]);
@@ -287,7 +306,7 @@ fn a_joining_node_adopts_the_values_of_the_cluster() {
     wait_for_log(&log, "# maxmemory is `0` in this cluster, not `7000000`");
     assert!(!wait_for_log(&log, "(requirepass)").contains("hunter2"));
 
-    restart_first(&mut joined, &["--maxmemory", "9000000"]);
-    let reply = query(&mut log_in(&cluster.nodes[0], "shared"), "CONFIG GET maxmemory");
-    assert_eq!(reply, "[maxmemory 9000000]");
+    restart_first(&mut joined, &["--lfu-log-factor", "3"]);
+    let reply = query(&mut log_in(&cluster.nodes[0], "shared"), "CONFIG GET lfu-log-factor");
+    assert_eq!(reply, "[lfu-log-factor 3]");
 }
