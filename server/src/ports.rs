@@ -261,7 +261,8 @@ pub trait Listeners: Clone + 'static {
         Box::new(|| Err(io::ErrorKind::WouldBlock.into()))
     }
     /// Returns whether the client has closed its side, even if the stream has not reported that yet.
-    fn has_peer_closed(_stream: &Self::Stream) -> bool {
+    /// The caller keeps `is_watched` with the stream. It is false at first.
+    fn has_peer_closed(_stream: &Self::Stream, _is_watched: &std::cell::Cell<bool>) -> bool {
         false
     }
     /// Returns how many bytes of an unfinished write may reach the socket all the same.

@@ -235,11 +235,9 @@ impl ClassRules {
             || db == STAGING_DB
             || record.role == Some(KeyRole::FAIR_LOCK) && !is_injected(Canary::FairLockEvicted)
             || !self.names.is_empty() && self.is_named(db, *item, work)
-        {
-            EvictionClass::Protected
-        } else if record.value.type_name() == TypeName::List
-            && item.key.ends_with(SET_ASIDE_SUFFIX)
-            && !self.is_level_1
+            || record.value.type_name() == TypeName::List
+                && item.key.ends_with(SET_ASIDE_SUFFIX)
+                && !self.is_level_1
         {
             EvictionClass::Protected
         } else if self.protects_only_names {

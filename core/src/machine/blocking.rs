@@ -139,7 +139,6 @@ impl Executor<'_> {
                 .unwrap_or_else(|rejection| Err(rejection.into_error())),
         };
         self.state.local.stats.reset_lookups(lookups); // the first run has counted them
-        let popped = self.state.request.popped.take();
         let reply = match outcome {
             Ok(Blocking::Done(reply)) => reply,
             // The next entry starts with the first waiter again, so this one must make progress.
@@ -152,11 +151,8 @@ impl Executor<'_> {
             }
             Err(error) => Reply::Error(error),
         };
-        report_touched(
-            self.state,
-            self.sink.is_local_gateway(source.node, source.incarnation).then_some(source.client),
-            self.sink,
-        );
+        let is_local = self.sink.is_local_gateway(source.node, source.incarnation);
+        report_touched(self.state, is_local.then_some(source.client), self.sink);
         coverage::reached(Mark::WaiterServed);
         // The injected bug excludes commands that move elements, because they could wake themselves
         // forever.
@@ -165,10 +161,7 @@ impl Executor<'_> {
         {
             self.state.waiters_mut().remove(waiter_id);
         }
-        if let Some(list) = popped {
-            let session = session_of_waiter(self.state, waiter_id);
-            keep_jobs(self.state, (source, list), &reply, session, self.sink);
-        }
+        keep_jobs(self.state, source, &reply, |it| session_of_waiter(it, waiter_id), self.sink);
         record_waiter_result(self.state, waiter_id, |state| {
             result_of(state, source, revision, &reply)
         });

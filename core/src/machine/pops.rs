@@ -34,14 +34,29 @@ enum Delivery {
     Unknown,
 }
 
-/// Keeps the jobs in the reply of a pop that has just been committed. `session` is its `ONCE` session
-/// and number.
-#[inline(never)]
+/// Keeps the jobs in `reply`, if the request that has just been committed is a blocking pop. `session`
+/// returns its `ONCE` session and number.
+#[inline]
 pub(super) fn keep_jobs(
+    state: &mut State,
+    source: RequestSource,
+    reply: &Reply<'_>,
+    session: impl FnOnce(&State) -> Option<(Vec<u8>, u64)>,
+    sink: &mut dyn Sink,
+) {
+    if let Some(list) = state.request.popped.take() {
+        let session = session(state);
+        let session = session.as_ref().map(|(name, number)| (&name[..], *number));
+        add_pop(state, (source, list), reply, session, sink);
+    }
+}
+
+#[inline(never)]
+fn add_pop(
     state: &mut State,
     (source, list): (RequestSource, PoppedList),
     reply: &Reply<'_>,
-    session: Option<(Vec<u8>, u64)>,
+    session: Option<(&[u8], u64)>,
     sink: &mut dyn Sink,
 ) {
     let Reply::Array(parts) = reply else { return };
@@ -65,7 +80,7 @@ pub(super) fn keep_jobs(
         end: list.end,
         expires_at: list.expires_at,
         has_moved: false,
-        session: session.as_ref().map(|(session, number)| (&session[..], *number)),
+        session,
     };
     let jobs =
         jobs.iter().filter_map(|it| if let Reply::Bulk(job) = it { Some(&**job) } else { None });

@@ -88,12 +88,11 @@ impl Executor<'_> {
         self.state.request.slot = slot;
         let status = self.run_unless_rejected(request, context, argv);
         self.state.request.slot = None;
-        if let Some(list) = self.state.request.popped.take()
-            && let RequestStatus::Outcome(Outcome::Reply(reply)) = &status
-        {
-            let session = request.once.map(|id| (session_of(request, id), id.number));
-            keep_jobs(self.state, (context.source, list), reply, session, self.sink);
+        if let RequestStatus::Outcome(Outcome::Reply(reply)) = &status {
+            let session = |_: &State| request.once.map(|id| (session_of(request, id), id.number));
+            keep_jobs(self.state, context.source, reply, session, self.sink);
         }
+        self.state.request.popped = None;
         if let Some(id) = request.once {
             let result = match &status {
                 RequestStatus::Outcome(Outcome::Reply(reply)) => {

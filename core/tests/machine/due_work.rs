@@ -111,7 +111,7 @@ fn the_jobs_of_a_restarted_node_return_over_several_entries() {
     let mut offline = cluster.world.restored(1 << 20);
     offline.machine.move_to_new_cluster(2, offline.machine.last_stamp(), &mut Recorded::default());
     assert!(ticks(&mut cluster.world).len() > 1);
-    for world in [offline, cluster.world] {
+    for world in [&offline, &cluster.world] {
         assert_eq!(world.read(&format!("LRANGE {queue} 0 -1")), format!("[{}]", jobs.trim()));
     }
 }

@@ -661,7 +661,7 @@ fn centers_are_charged_before_they_exist() {
 /// One replica frees the postings of deleted keys at once, and the other only when it must.
 #[test]
 fn freeing_postings_changes_no_reply_and_no_charge() {
-    let (mut seed, mut worlds, mut unfreed) = (7, [world(), world()], 0);
+    let (mut seed, mut worlds, mut unfreed) = (7, [Box::new(world()), Box::new(world())], 0);
     let mut below = |bound| split_mix64(&mut seed) % bound;
     for round in 0..4000 {
         let (key, word) = (below(300), below(400));
@@ -708,7 +708,7 @@ fn documents_that_one_request_adds_and_deletes_are_freed_at_once() {
 
 #[test]
 fn index_is_defragmented_without_changing_any_result() {
-    let mut worlds = [world(), world()];
+    let mut worlds = [Box::new(world()), Box::new(world())];
     let mut copied = 0;
     for number in 0..4100 {
         let line = match number {

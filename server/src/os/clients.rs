@@ -1,6 +1,7 @@
 //! Client connections over TCP, TLS and Unix sockets. One enum covers all three, at the cost of one
 //! branch per system call.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -137,11 +138,12 @@ impl Listeners for ClientNet {
         }
     }
 
-    fn has_peer_closed(stream: &ClientStream) -> bool {
-        match stream {
-            ClientStream::Unix(stream) => direct::has_peer_closed(stream.as_fd()),
-            _ => stream.tcp().is_some_and(|stream| direct::has_peer_closed(stream.as_fd())),
-        }
+    fn has_peer_closed(stream: &ClientStream, is_watched: &Cell<bool>) -> bool {
+        let socket = match stream {
+            ClientStream::Unix(stream) => Some(stream.as_fd()),
+            _ => stream.tcp().map(AsFd::as_fd),
+        };
+        socket.is_some_and(|socket| super::peer_closed::has_peer_closed(socket, is_watched))
     }
 
     fn unreported_bytes(stream: &ClientStream) -> usize {

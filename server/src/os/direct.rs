@@ -6,13 +6,11 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use rustix::event::{PollFd, Timespec, poll};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::server::TlsStream;
 
 use super::limits::has_reserved_descriptor;
-use super::platform::PEER_CLOSED;
 use super::tls::socket::TlsSocket;
 
 /// A socket that is read and written with plain system calls.
@@ -32,12 +30,6 @@ impl Write for RawSocket<'_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Asks the kernel, because tokio may learn of the end only after the next write.
-pub(super) fn has_peer_closed(socket: BorrowedFd<'_>) -> bool {
-    let mut sockets = [PollFd::new(&socket, PEER_CLOSED)];
-    poll(&mut sockets, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
 }
 
 fn accept(listener: impl AsFd) -> io::Result<OwnedFd> {

@@ -28,6 +28,7 @@ pub mod logging;
 mod net;
 mod null_disk;
 mod output_queue;
+mod peer_closed;
 mod pid_file;
 mod platform;
 mod process;

@@ -157,12 +157,7 @@ impl Replica {
             let applied = self.machine.apply(index, &altered, sandbox, &mut sink);
             applied.map_err(|source| FatalError::Apply { index, source })?;
             assert_eq!(self.machine.applied_index(), index, "an entry advances the applied index");
-            sink.ledger.finish_entry();
-            sink.refused.iter_mut().for_each(|it| it.record_batch(self.machine.shard()));
-            if self.machine.expired() != expired {
-                sink.record_expiry_latency(started);
-            }
-            sink.update_budget(&self.machine);
+            sink.finish_entry(&self.machine, started, expired);
             self.observer.applied(index, term, payload, &self.machine);
             if skip.is_some() {
                 continue; // the digests would be wrong if the requests are not cancelled
@@ -322,6 +317,17 @@ struct ClientSink<'a, 'c> {
 }
 
 impl ClientSink<'_, '_> {
+    /// Ends an entry. `started` and `expired` are the time and the count of expired keys before it.
+    #[inline]
+    fn finish_entry(&mut self, machine: &StateMachine, started: Duration, expired: u64) {
+        self.ledger.finish_entry();
+        self.refused.iter_mut().for_each(|it| it.record_batch(machine.shard()));
+        if machine.expired() != expired {
+            self.record_expiry_latency(started);
+        }
+        self.update_budget(machine);
+    }
+
     fn update_budget(&self, machine: &StateMachine) {
         self.cx.clients.budget().set_queue_bytes(self.proposals.memory_bytes());
         self.cx.clients.budget().grow_data(machine.stored_bytes());

@@ -89,7 +89,7 @@ impl Startup {
             }
             // Another change has come first.
             Some((_, before)) if before != replicated_values(replica) => {
-                self.apply_configured(replica, front)
+                self.apply_configured(replica, front);
             }
             Some(_) => replica.stop(front, Err(FatalError::StartConfigNotApplied)),
         }

@@ -466,11 +466,9 @@ fn add_node(
             outputs: host.records_output.then(|| shared_recorder.outputs.clone()),
             reads_late: host.config.busy_reply_threshold.is_some(),
         };
-        let net = TurmoilNet::new(
-            Arc::<Mutex<PersistenceChecker>>::clone(&host_persistence),
-            host.reads_until_panic,
-        )
-        .with_environment(environment);
+        let persistence = Arc::<Mutex<PersistenceChecker>>::clone(&host_persistence);
+        let net =
+            TurmoilNet::new(persistence, host.reads_until_panic).with_environment(environment);
         let parts = NodeDependencies {
             net: net.clone(),
             peers: Box::new(net.clone()),

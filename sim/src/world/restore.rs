@@ -220,7 +220,8 @@ impl Operator {
         // The tool cannot see this write, so the node must protect it.
         write_lines(&mut client, &["EVAL return(redis.call('SET','register:2','new')) 0"]).await?;
         let before = self.state().await;
-        let ((past, stats), is_repeated) = self.with_retry(async || self.undo().await).await?;
+        let ((past, stats), is_repeated) =
+            self.with_retry(async || Box::pin(self.undo()).await).await?;
         if past.revision() < before_flush.revision() {
             return Err("the undo has rebuilt a state that is too old".into());
         }

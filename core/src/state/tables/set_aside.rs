@@ -115,6 +115,6 @@ impl Replicated {
             let (_, item) = self.keyspace.live(db, key, self.stamp.time.0)?;
             item.record.value.as_collection().and_then(List::of)
         });
-        lists.map(|list| list.len()).sum()
+        lists.map(List::len).sum()
     }
 }

@@ -13,6 +13,7 @@ mod input;
 mod reader;
 mod script_suspension;
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -98,7 +99,7 @@ fn encode_rejection(error: &ReplyError) -> Vec<u8> {
 
 /// [`Listeners::has_peer_closed`] and [`Listeners::unreported_bytes`] for a stream.
 struct Probes<S> {
-    has_peer_closed: fn(&S) -> bool,
+    has_peer_closed: fn(&S, &Cell<bool>) -> bool,
     unreported_bytes: fn(&S) -> usize,
 }
 
@@ -107,6 +108,7 @@ struct Connection<S> {
     client: Rc<Client>,
     stream: S,
     probes: Probes<S>,
+    is_watched: Cell<bool>,
     traffic: Rc<Traffic>,
     /// Input that has not been run yet, if there is any.
     reader: Option<Box<RequestReader>>,
@@ -135,7 +137,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             event_loop,
             client,
             stream,
-            probes: Probes { has_peer_closed: |_| false, unreported_bytes: |_| 0 },
+            probes: Probes { has_peer_closed: |_, _| false, unreported_bytes: |_| 0 },
+            is_watched: Cell::new(false),
             traffic,
             reader: None,
             holds: 0,
@@ -157,7 +160,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let mut replies = self.client.replies.borrow_mut();
         if replies.has_pops()
             && replies.unsent() > 0
-            && (self.client.has_input_ended() || (self.probes.has_peer_closed)(&self.stream))
+            && (self.client.has_input_ended()
+                || (self.probes.has_peer_closed)(&self.stream, &self.is_watched))
         {
             replies.withhold_pops((self.probes.unreported_bytes)(&self.stream));
         }
