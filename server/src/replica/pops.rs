@@ -46,8 +46,9 @@ impl Replica {
     /// Proposes the outcomes that are due. Those of sent replies are due if `shares_sync` is set.
     #[inline]
     pub(crate) fn report_pops(&mut self, front: &Frontend, shares_sync: bool) {
-        while let Some((_, failed)) =
-            self.pops.inflight.pop_front_if(|(sequence, _)| self.proposals.is_applied(*sequence))
+        // Only the state can tell, because a node that stops counts all its proposals as done.
+        while self.pops.inflight.front().is_some_and(|(it, _)| *it <= self.applied_sequence())
+            && let Some((_, failed)) = self.pops.inflight.pop_front()
         {
             self.pops.ledger.close(&failed);
         }

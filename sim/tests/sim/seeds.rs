@@ -277,3 +277,9 @@ fn a_panicking_task_fails_its_seed() {
     let report = run(3, Some(InjectedBug::TaskPanics));
     assert!(report.violations.iter().any(|violation| violation.check == "no-panic"));
 }
+
+/// A node stops for a disk error just after it has proposed the report of an unsent job.
+#[test]
+fn report_that_a_stopping_node_abandons_does_not_confirm_its_job() {
+    assert_eq!(run_scenario("deliveries", 10_520, None).violations, []);
+}
