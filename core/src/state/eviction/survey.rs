@@ -21,6 +21,8 @@ const GROUPS_MAX: usize = 8;
 /// changed.
 const LIFETIME_MS: u64 = 1000;
 const CHANGE_DIVISOR: u64 = 32;
+/// If its group is larger than the rest of the pool, a survey holds for this fraction of the difference.
+const LEAD_DIVISOR: u64 = 4;
 
 /// The last survey of each pool.
 #[derive(Debug, Default)]
@@ -77,7 +79,8 @@ impl Surveys {
             }
             let is_outdated = |old: &Survey| {
                 let changes = old.bytes.iter().zip(bytes).map(|(old, new)| old.abs_diff(new));
-                old.evicted_bytes + changes.sum::<u64>() >= change_max
+                let lead = (2 * old.group.usage.bytes).saturating_sub(old.bytes.iter().sum());
+                old.evicted_bytes + changes.sum::<u64>() >= change_max.max(lead / LEAD_DIVISOR)
             };
             if survey.as_ref().is_none_or(is_outdated) {
                 let group = choose_group(search, pool);
