@@ -3,8 +3,8 @@
 //! The record is a few atomic words that outlive the process (`os/apply_record.rs`). The watchdog
 //! thread reads them to report a request that does not finish. The next process reads them to
 //! recover from a request that kills the node (docs/decisions/crash-loops.md), and to tell its
-//! downtime from a step of the wall clock. It also learns which jobs were sent (docs/decisions/pops.md). A process can be killed between any two stores, and each
-//! store since the last sync can be lost.
+//! downtime from a step of the wall clock. It also learns which jobs were sent (docs/decisions/pops.md).
+//! A process can be killed between any two stores, and each store since the last sync can be lost.
 
 use std::cell::Cell;
 use std::fmt;

@@ -34,7 +34,7 @@ pub(in crate::os) fn boot_id() -> Option<Vec<u8>> {
     fs::read("/proc/sys/kernel/random/boot_id").ok().filter(|id| !id.is_empty())
 }
 
-/// Returns a value that changes whenever the file system of `path` is mounted anew, and so may have lost
+/// Returns a value that changes whenever the file system of `path` is mounted again, and so may have lost
 /// cached pages. Its directory in sysfs lives exactly that long, whereas each start of a container gives
 /// the mount a new ID. Only ext4 and XFS name that directory after their device.
 pub(in crate::os) fn mount_id(path: &Path) -> Option<u64> {

@@ -33,7 +33,7 @@ pub(in crate::os) fn boot_id() -> Option<Vec<u8>> {
 /// The event of a socket whose peer has closed its side.
 pub(in crate::os) const PEER_CLOSED: rustix::event::PollFlags = rustix::event::PollFlags::HUP;
 
-/// Nothing shows whether a volume has been mounted anew.
+/// Nothing shows whether a volume has been mounted again.
 pub(in crate::os) const fn mount_id(_path: &Path) -> Option<u64> {
     None
 }
