@@ -64,6 +64,7 @@ $suite/requirements/node/         clients production
 $suite/requirements/browser.      clients console
 $suite/requirements/kubernetes.   clients kubernetes
 $(test_file_users "$suite")
+$suite/test_memory_limit.py       memory clients
 
 deploy/                           clients release
 deploy/helm/                      clients kubernetes release
