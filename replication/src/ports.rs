@@ -154,6 +154,11 @@ pub trait Disk: Send + Sync + 'static {
     fn external_read_duration(&self) -> Option<Duration> {
         None
     }
+    /// Like `external_read_duration`, but only for the readers that have begun since the first call.
+    /// That leaves out the node's own reads at startup.
+    fn external_listing_age(&self) -> Option<Duration> {
+        self.external_read_duration()
+    }
     /// Returns 128 bits of system entropy, for the storage id, the cluster secret and nonces.
     /// Returns `None` if all randomness must come from the seed, as in a simulation.
     fn random_id(&self) -> Option<u128> {

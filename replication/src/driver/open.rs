@@ -75,8 +75,9 @@ fn advice_on_damage(error: &StoreError) -> String {
          changed. If you were unpacking a backup, unpack the backup again and wait for `tar` to \
          finish. In a cluster of three or more voters, replace this node with a new one that has an \
          empty directory (steadfast cluster replace). Otherwise keep this directory, and run the \
-         following command, which says whether an acknowledged write is missing. Then start the \
-         node from NEW_DIR, or restore a backup into an empty directory: {}",
+         following command, which says whether an acknowledged write is missing. If one is, \
+         restore a backup into an empty directory, or go on with `steadfast recover --accept-loss`. \
+         Then start the node from NEW_DIR: {}",
         error.salvage_command().unwrap_or_else(|| storage::salvage_command("DIR"))
     )
 }

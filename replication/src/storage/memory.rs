@@ -49,6 +49,7 @@ struct DiskState {
     free_bytes: Option<u64>,
     /// The limit on the total size of all files.
     capacity: Option<u64>,
+    files_max: Option<usize>,
     sync_time: Duration,
 }
 
@@ -197,6 +198,11 @@ impl MemoryDisk {
         self.lock().capacity = bytes;
     }
 
+    /// Limits the number of files, as a lack of inodes does.
+    pub fn set_files_max(&self, count: usize) {
+        self.lock().files_max = Some(count);
+    }
+
     /// Limits the number of bytes by which files can grow; `None` is unlimited. Removing a file
     /// does not free space.
     pub fn set_free_bytes(&self, bytes: Option<u64>) {
@@ -266,7 +272,7 @@ impl Disk for MemoryDisk {
         if state.names.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        if state.available_bytes() == Some(0) {
+        if state.available_bytes() == Some(0) || state.files_max == Some(state.names.len()) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let at = state.add_file(name.to_owned());

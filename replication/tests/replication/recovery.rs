@@ -795,8 +795,7 @@ proptest! {
         run(crash_at(operation, LogConfig { segment_bytes: small, ..SMALL_SEGMENTS }, &ops));
     }
 
-    /// Random damage to an idle log is either rejected or causes no data loss. If it destroys both
-    /// the tail and `end-of-log`, no evidence of the loss is left, and the node can only warn.
+    /// Random damage to an idle log is either rejected or causes no data loss.
     #[test]
     fn random_damage_is_harmless_or_refused(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 1..=255_u8, 1..600_usize), 1..4),
@@ -812,8 +811,7 @@ proptest! {
                 bytes[at..end].iter_mut().for_each(|byte| *byte ^= value);
             }
             if let Ok(recovered) = recover_from_bytes(files) {
-                let has_warned = recovered.notes.iter().any(|note| note.contains("end-of-log"));
-                harness.check(&recovered, if has_warned { 0 } else { harness.states.len() - 1 });
+                harness.check(&recovered, harness.states.len() - 1);
             }
         });
     }

@@ -224,6 +224,10 @@ impl Disk for IsolatedDisk {
         self.disk.external_read_duration()
     }
 
+    fn external_listing_age(&self) -> Option<Duration> {
+        self.disk.external_listing_age()
+    }
+
     fn random_id(&self) -> Option<u128> {
         self.disk.random_id()
     }

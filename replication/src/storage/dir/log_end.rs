@@ -10,9 +10,11 @@
 //! overwritten, so a torn write always leaves one valid slot.
 
 use prost::Message as _;
+use tokio::time::Instant;
 
 use super::files::create_file;
 use super::meta::load_meta;
+use super::obsolete::DEFERRAL_MAX;
 use super::origin::{Origin, read_origin};
 use super::reserve::retry_with_reserve;
 use crate::ports::{Disk, File};
@@ -29,6 +31,7 @@ const TEMP_NAME: &str = "end-of-log.part";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogEnd {
     position: EndPosition,
+    late_segments: u64,
     may_be_ahead: bool,
 }
 
@@ -84,9 +87,9 @@ impl LogEnd {
                 read => read?,
             };
             let slot = slot.filter(|it| storage_id.is_none_or(|id| id == it.storage_id.into()));
-            newest = newest.max(slot.map(|it| (it.position, it.created_at)));
+            newest = newest.max(slot.map(|it| (it.position, it.created_at, it.late_segments)));
         }
-        let Some((position, created_at)) = newest else { return Ok(None) };
+        let Some((position, created_at, late_segments)) = newest else { return Ok(None) };
         let is_file_copied = created_at != creation_time(disk, LOG_END_NAME)?;
         let is_log_copied = read_origin(disk, storage_id, names)? == Origin::Copy;
         let may_be_ahead = if position.is_clean_stop {
@@ -95,12 +98,17 @@ impl LogEnd {
             // Without creation times, copies cannot be detected.
             is_file_copied || is_log_copied || created_at == 0
         };
-        Ok(Some(Self { position, may_be_ahead }))
+        Ok(Some(Self { position, late_segments, may_be_ahead }))
     }
 
     /// Returns the recorded segment, group and index.
     pub(in crate::storage) const fn position(&self) -> EndPosition {
         self.position
+    }
+
+    /// Returns the last segment that a complete copy with this record must have.
+    pub(in crate::storage) const fn required_segment(&self) -> u64 {
+        self.position.segment.saturating_sub(self.late_segments)
     }
 
     /// Describes the record, for `steadfast check`.
@@ -137,6 +145,10 @@ pub(crate) struct EndFile {
     created_at: u64,
     /// The offset of the slot that may be overwritten. The other one is durable.
     offset: u64,
+    /// The last segment that was recorded.
+    segment: u64,
+    /// When each of the segments was first recorded that a running copy may not have listed.
+    late_segments: Vec<Instant>,
     /// The path, for error messages.
     path: String,
 }
@@ -152,7 +164,7 @@ impl EndFile {
         let operation = || format!("write {path}");
         let create = async || {
             let mut file = create_file(disk, TEMP_NAME)?;
-            let mut slot = encode(position, storage_id, creation_time(disk, TEMP_NAME)?);
+            let mut slot = encode(position, 0, storage_id, creation_time(disk, TEMP_NAME)?);
             slot.resize(SECTOR_BYTES as usize, 0);
             file.write_at(&slot.repeat(2), 0).context(operation)?;
             file.sync().await.context(operation).map_err(StoreError::into_fatal)?;
@@ -162,13 +174,33 @@ impl EndFile {
         disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)?;
         // Some file systems change the creation time on a rename (see `isolation`).
         let created_at = creation_time(disk, LOG_END_NAME)?;
-        Ok(Self { file, storage_id, created_at, offset: 0, path })
+        let (segment, late_segments) = (position.segment, Vec::new());
+        let mut created =
+            Self { file, storage_id, created_at, offset: 0, segment, late_segments, path };
+        created.count_late_segments(disk, segment);
+        Ok(created)
+    }
+
+    fn count_late_segments(&mut self, disk: &dyn Disk, segment: u64) -> u64 {
+        if std::mem::replace(&mut self.segment, segment) < segment {
+            self.late_segments.push(Instant::now());
+        }
+        let now = Instant::now();
+        let age = disk.external_listing_age().map(|age| age.min(DEFERRAL_MAX));
+        self.late_segments.retain(|begun| Some(now - *begun) <= age);
+        self.late_segments.len() as u64
     }
 
     /// Records `position` without syncing. The record survives a process crash, but not necessarily
     /// a power failure.
-    pub(crate) fn write(&mut self, position: EndPosition) -> Result<(), StoreError> {
-        match self.file.write_at(&encode(position, self.storage_id, self.created_at), self.offset) {
+    pub(crate) fn write(
+        &mut self,
+        disk: &dyn Disk,
+        position: EndPosition,
+    ) -> Result<(), StoreError> {
+        let late_segments = self.count_late_segments(disk, position.segment);
+        let slot = encode(position, late_segments, self.storage_id, self.created_at);
+        match self.file.write_at(&slot, self.offset) {
             // A copy-on-write file system needs free space even to overwrite. The older record is
             // still correct.
             Err(error) if is_no_space(&error) => {
@@ -182,9 +214,10 @@ impl EndFile {
     /// Records `position` durably.
     pub(in crate::storage) async fn save(
         &mut self,
+        disk: &dyn Disk,
         position: EndPosition,
     ) -> Result<(), StoreError> {
-        self.write(position)?;
+        self.write(disk, position)?;
         let synced = self.file.sync().await.context(|| format!("sync {}", self.path));
         synced.map_err(StoreError::into_fatal)?;
         self.offset = SECTOR_BYTES - self.offset;
@@ -192,8 +225,8 @@ impl EndFile {
     }
 }
 
-fn encode(position: EndPosition, storage_id: u128, created_at: u64) -> Vec<u8> {
-    let slot = EndSlot { storage_id: storage_id.into(), created_at, position };
+fn encode(position: EndPosition, late_segments: u64, storage_id: u128, created_at: u64) -> Vec<u8> {
+    let slot = EndSlot { storage_id: storage_id.into(), created_at, position, late_segments };
     let bytes = Format::LOG_END.wrap(&slot.encode_to_vec());
     assert!(bytes.len() as u64 <= SECTOR_BYTES, "a torn write affects only one slot");
     bytes

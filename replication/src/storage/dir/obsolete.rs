@@ -17,7 +17,7 @@ use crate::storage::read::file::{OpenFile, creation_time};
 /// How often to check whether deferred files can be removed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the removal of a file is deferred at most.
-const DEFERRAL_MAX: Duration = Duration::from_secs(3600);
+pub(super) const DEFERRAL_MAX: Duration = Duration::from_secs(3600);
 /// The maximum number of placeholders. The oldest are removed first.
 const PLACEHOLDERS_MAX: usize = 4096;
 const PLACEHOLDER_BYTES: u64 = 8;

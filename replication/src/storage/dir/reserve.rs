@@ -3,7 +3,8 @@
 //!
 //! The file `reserve` only occupies space. When there is no space for the metadata, the file is
 //! shrunk in small steps and refilled afterwards. Releasing it all at once would be unsafe: if
-//! startup were then interrupted, another process could take the space before the next attempt.
+//! startup were then interrupted, another process could take the space before the next attempt. At
+//! last the empty file is removed, because the disk may lack inodes instead of blocks.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -70,6 +71,7 @@ pub(crate) async fn retry_with_reserve<T>(
             Err(error) if error.is_no_space() && shrink(disk, 0)? => {
                 coverage::reached(Mark::ReserveReleased);
             }
+            Err(error) if error.is_no_space() && disk.remove(NAME).is_ok() => {}
             done => return done,
         }
     }

@@ -10,12 +10,12 @@ use crate::storage::dir::origin::{Origin, read_origin};
 use crate::storage::error::StoreError;
 use crate::storage::format::meta::NodeMeta;
 use crate::storage::format::names::{
-    LOG_END_NAME, ORIGIN_NAME, from_history_name, is_log_file, segment_name, segment_of,
-    snapshot_name, snapshot_of,
+    LOG_END_NAME, ORIGIN_NAME, from_history_name, is_log_file, segment_of, snapshot_name,
+    snapshot_of,
 };
 use crate::storage::read::file::{check_formats, list, read_provenance};
 use crate::storage::read::snapshot::load_snapshot;
-use crate::storage::recovery::open::{Recovered, RecoveryPlan, plan_recovery};
+use crate::storage::recovery::open::{Recovered, plan_recovery};
 use crate::storage::recovery::scan::describe_segment;
 use crate::storage::recovery::unused::{check_unused, is_unused_copy};
 
@@ -75,7 +75,7 @@ pub fn check_directory(disk: &dyn Disk) -> Result<CheckReport, StoreError> {
         _ if is_unused_copy(disk, &names)? => Ok(empty()),
         Some((meta, group)) => {
             let verdict = Verdict::read(disk, &meta, group, &names)?;
-            is_complete = verdict.missing.is_none() && damaged.iter().all(|name| is_log_file(name));
+            is_complete = damaged.iter().all(|name| is_log_file(name));
             Ok(verdict.describe(meta.node_id, !damaged.is_empty(), &names))
         }
         None => check_unused(disk, &names).map(|()| empty()),
@@ -120,22 +120,6 @@ fn describe_origin(
     }
 }
 
-/// Returns what is missing from a directory whose log is readable up to entry `last`, although a
-/// node would start from it.
-fn find_missing(
-    end: Option<LogEnd>,
-    last: u64,
-    plan: &RecoveryPlan,
-    names: &[String],
-) -> Option<String> {
-    let Some(end) = end else { return Some(format!("there is no valid {LOG_END_NAME}")) };
-    if let Some(lost) = plan.missing_segment(names, end.position().segment) {
-        return Some(format!("{} is missing", segment_name(lost)));
-    }
-    // In a copy of a running node, the last segment may have been read before the recorded end.
-    (last < end.index() && end.is_clean_stop()).then(|| end.missing_after(last))
-}
-
 fn describe_snapshot(
     disk: &dyn Disk,
     storage_id: Option<u128>,
@@ -154,8 +138,6 @@ pub(super) struct Verdict {
     snapshot_index: u64,
     last_index: u64,
     notes: Vec<String>,
-    /// What may be missing nevertheless.
-    missing: Option<String>,
 }
 
 impl Verdict {
@@ -176,26 +158,17 @@ impl Verdict {
         let snapshot_index = snapshot.as_ref().map_or(0, |(meta, _)| meta.index);
         let on_disk = span.last().map_or(snapshot_index, |(index, _)| index);
         let last_index = entries.last().map_or(on_disk, |entry| entry.index);
-        let end = LogEnd::read(disk, Some(meta.storage_id), names)?;
-        let missing = find_missing(end, last_index, &plan, names);
-        Ok(Self { snapshot_index, last_index, notes: plan.recovered.notes, missing })
+        Ok(Self { snapshot_index, last_index, notes: plan.recovered.notes })
     }
 
     /// Returns whether the entries up to `index` are all that the node needs.
     pub(super) const fn is_complete_at(&self, index: u64) -> bool {
-        self.missing.is_none() && self.last_index == index
+        self.last_index == index
     }
 
     fn describe(self, node_id: u64, is_damaged: bool, names: &[String]) -> Vec<String> {
-        let Self { snapshot_index, last_index, notes: mut lines, missing } = self;
-        let condition = match missing {
-            Some(missing) => {
-                lines.push(format!("INCOMPLETE: {missing}. If this is a copy, make a new one"));
-                "incomplete, but readable"
-            }
-            None if is_damaged => "damaged, but complete",
-            None => "intact",
-        };
+        let Self { snapshot_index, last_index, notes: mut lines } = self;
+        let condition = if is_damaged { "damaged, but complete" } else { "intact" };
         lines.push(format!(
             "data of node {node_id}, {condition} up to entry {last_index}: the state at entry \
              {snapshot_index} and {} later entries",

@@ -152,18 +152,6 @@ pub(crate) struct RecoveryPlan {
     origin: Origin,
 }
 
-impl RecoveryPlan {
-    /// Returns the first segment after the recovered log that must have existed but is not among
-    /// `names`. `recorded` is the segment of the recorded end.
-    pub(crate) fn missing_segment(&self, names: &[String], recorded: u64) -> Option<u64> {
-        let current = names.iter().filter(|name| !self.replaced.contains(name));
-        let present: Vec<u64> = current.filter_map(|name| segment_of(name)).collect();
-        let newest = present.iter().copied().fold(recorded, u64::max);
-        let used = self.scan.segments.last().map_or(0, |info| info.segment);
-        (used + 1..=newest).find(|segment| !present.contains(segment))
-    }
-}
-
 /// Reads the whole directory without modifying it. If this fails, the node must not start from this
 /// directory.
 pub(crate) fn plan_recovery(
@@ -250,7 +238,13 @@ fn read_directory(
     }
     let original_group = if is_copy { 0 } else { recorded_group };
     let recorded_group = retained.iter().map(|header| header.group).fold(original_group, u64::max);
-    recovered.notes.extend(check_end(disk, end, &scan, recorded_group)?);
+    recovered.notes.extend(check_end(
+        disk,
+        end,
+        &scan,
+        recorded_group,
+        &[&names[..], &placeholders].concat(),
+    )?);
     let entries = std::mem::take(&mut scan.entries);
     if is_injected(Canary::VoteForgotten) {
         scan.hard_state.vote = 0;

@@ -302,15 +302,15 @@ pub(crate) fn describe_segment(
 }
 
 /// Compares a log with its recorded end. `durable_group` is the last group that was durable
-/// according to `meta` or a snapshot.
+/// according to `meta` or a snapshot, and `names` are the files of the log.
 ///
-/// Returns a warning if the recorded end is missing, or if the log may be a copy and the recorded
-/// end is ahead of it.
+/// Returns a note if the log is a copy of a running node that has read the recorded end last.
 pub(super) fn check_end(
     disk: &dyn Disk,
     end: Option<LogEnd>,
     scan: &RecoveryScan,
     durable_group: u64,
+    names: &[String],
 ) -> Result<Option<String>, StoreError> {
     let last_segment = scan.segments.last().map_or(0, |info| info.segment);
     let damaged =
@@ -321,18 +321,21 @@ pub(super) fn check_end(
         return Err(damaged(lost_group(durable_group)));
     }
     let Some(end) = end else {
-        return Ok(Some(format!(
-            "{} is missing or unreadable, so it is unknown whether entries after {} were lost",
-            disk.describe(LOG_END_NAME),
+        let reason = format!(
+            "the file is missing or unreadable, so entries after {} may have been lost",
             scan.last_index
-        )));
+        );
+        return Err(StoreError::damaged(disk.describe(LOG_END_NAME), 0, reason));
     };
     let is_ignored =
         is_injected(Canary::LogEndIgnored) || is_injected(Canary::CorruptionTreatedAsEnd);
     if is_ignored || !end.exceeds(last_segment, scan.group) {
         return Ok(None);
     }
-    if !end.may_be_ahead() {
+    let lacks_segment =
+        (last_segment + 1..=end.required_segment()).any(|it| !names.contains(&segment_name(it)));
+    if !end.may_be_ahead() || lacks_segment || end.is_clean_stop() && scan.last_index < end.index()
+    {
         let EndPosition { segment, group, .. } = end.position();
         return Err(damaged(if last_segment < segment {
             format!("the log ends here, but it continued to {}", segment_name(segment))
@@ -341,8 +344,7 @@ pub(super) fn check_end(
         }));
     }
     Ok(Some(format!(
-        "the log is shorter than {} records: {}. This is expected in a backup of a running node. If this is not a backup, \
-         acknowledged writes were lost",
+        "the log is shorter than {} records: {}. This is expected in a backup of a running node",
         disk.describe(LOG_END_NAME),
         end.missing_after(scan.last_index)
     )))

@@ -471,7 +471,7 @@ impl Wal {
     pub(super) fn write_end(&mut self) -> Result<(), StoreError> {
         self.write_high_water_mark()?;
         let end = self.end(false);
-        self.end_file.as_mut().map_or(Ok(()), |file| file.write(end))
+        self.end_file.as_mut().map_or(Ok(()), |file| file.write(&*self.disk, end))
     }
 
     /// Durably records the end of the synced log. A clean stop is recorded in both slots, so that
@@ -480,9 +480,9 @@ impl Wal {
         let end = self.end(is_clean_stop);
         let Some(file) = self.end_file.as_mut() else { return Ok(()) };
         if is_clean_stop {
-            file.save(end).await?;
+            file.save(&*self.disk, end).await?;
         }
-        file.save(end).await
+        file.save(&*self.disk, end).await
     }
 
     /// Turns the spare into the active segment. Returns `false` if a foreign file has replaced the

@@ -196,6 +196,8 @@ async fn check_partial_unpack(seed: u64, stats: &mut RestoreStats) {
         part.insert(name.clone(), bytes[..end].to_vec());
     }
     unpack(&disk, &part).await;
+    // Without the backup's record of the end, the one that was there before counts.
+    part.extend(disk.files().remove_entry("end-of-log"));
     let context = format!("seed {seed}, {} of {} files", part.len(), files.len());
     match started(&disk, &context).await {
         None => stats.refused += 1,

@@ -213,6 +213,7 @@ fn a_backup_with_a_newer_record_opens() {
             let mut harness =
                 running_log(with_creation_time(MemoryDisk::default(), 1), Fsync::Always).await;
             let mut archive = harness.disk.files();
+            harness.disk.set_read_since(Some(tokio::time::Instant::now()));
             for op in [LogOp::Append { count: 9, bytes: 300 }, LogOp::Idle] {
                 assert!(harness.execute(&op).await);
             }
@@ -232,27 +233,44 @@ fn a_backup_with_a_newer_record_opens() {
     });
 }
 
-/// If `end-of-log` is missing or unreadable, the node starts with a warning and rewrites the file.
-/// A single damaged slot does not cause a warning.
+/// Without `end-of-log`, a lost tail would go unnoticed. One of its slots is enough.
 #[test]
-fn a_lost_record_is_reported_and_replaced() {
+fn a_log_without_its_record_is_refused() {
     run(async {
-        for (zeroed_from, warnings) in [(None, 1), (Some(0), 1), (Some(512), 0)] {
+        for zeroed_from in [None, Some(0), Some(512)] {
             let disk = stopped_log(Fsync::Always, ShutdownKind::Clean).await;
             match zeroed_from {
                 Some(offset) => zero_from(&disk, LOG_END_FILE, offset),
                 None => disk.remove(LOG_END_FILE).expect("file should exist"),
             }
-            let found =
-                open_and_recover(disk.clone(), SMALL_SEGMENTS).await.expect("log should be intact");
-            assert_eq!(
-                found.notes.iter().filter(|note| note.contains(LOG_END_FILE)).count(),
-                warnings
-            );
-            disk.remove(&segments(&disk).pop().expect("there should be a segment"))
-                .expect("file should exist");
-            startup_error(&disk).await;
+            if zeroed_from == Some(512) {
+                open_and_recover(disk, SMALL_SEGMENTS).await.expect("log should be intact");
+            } else {
+                assert!(startup_error(&disk).await.contains(LOG_END_FILE));
+            }
         }
+    });
+}
+
+#[test]
+fn copy_of_a_running_log_needs_the_segments_that_existed_when_it_began() {
+    run(async {
+        let killed = stopped_log(Fsync::Always, ShutdownKind::IdleKill).await;
+        let copy = from_files(killed.files()).with_creation_times(2);
+        copy.remove(&segments(&copy).pop().expect("there is a segment")).expect("it exists");
+        assert!(startup_error(&copy).await.contains("--accept-loss"));
+    });
+}
+
+#[test]
+fn log_opens_on_a_disk_without_free_inodes() {
+    run(async {
+        let disk = stopped_log(Fsync::Always, ShutdownKind::Kill).await;
+        let _ = disk.remove("spare"); // startup would free its inode
+        disk.create("reserve").expect("the driver creates this file");
+        disk.set_files_max(disk.files().len());
+        let found = open_and_recover(disk, SMALL_SEGMENTS).await.expect("the reserve has an inode");
+        assert_eq!(found.entries.len() as u64, LAST);
     });
 }
 
