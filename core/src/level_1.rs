@@ -41,6 +41,12 @@ pub(crate) const fn ignores_expected_values(level: u32) -> bool {
     level == FIRST_LEVEL
 }
 
+/// Whether only a shard records how far its fencing tokens are ahead of log time, and not for
+/// `FENCEFLOOR`. It does so in its layout.
+pub(crate) const fn has_lead_only_for_moves(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
 /// A blocking pop marks at most this many of its keys as queues.
 pub(crate) const RECORDED_QUEUES_MAX: usize = 256;
 

@@ -317,6 +317,8 @@ pub enum Canary {
     SnapshotLacksScripts,
     /// Snapshots omit the revision, from which fencing tokens continue.
     SnapshotLacksTokens,
+    /// Snapshots omit how far the fencing tokens are ahead of log time.
+    SnapshotLacksLead,
     /// Snapshots omit the deletions that WATCH must detect.
     SnapshotLacksDeletions,
     /// Snapshots omit the start records of the nodes.
@@ -589,6 +591,8 @@ pub enum Canary {
     ShardAddressUnchecked,
     /// A group keeps serving after it has learnt that it was replaced or given up.
     ReplacedGroupServes,
+    /// A copy of a shard serves before the other shards have confirmed its slots.
+    ShardCopyServes,
 }
 
 /// Whether this build supports injected bugs.

@@ -120,7 +120,12 @@ impl Executor<'_> {
                 Reply::Ok
             }
             GatewayHandler::FenceFloor => {
-                self.state.raise_revision(parse_int(argv[1]).map_or(0, i64::unsigned_abs));
+                let floor = parse_int(argv[1]).map_or(0, i64::unsigned_abs);
+                if crate::level_1::has_lead_only_for_moves(self.state.level) {
+                    self.state.raise_revision(floor);
+                } else {
+                    self.state.raise_token_floor(floor);
+                }
                 Reply::Ok
             }
         }))

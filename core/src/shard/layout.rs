@@ -106,8 +106,7 @@ pub(crate) struct LayoutRecord {
     /// entry is the highest number that it has used.
     #[prost(uint64, repeated, tag = "9")]
     batch_numbers: Vec<u64>,
-    /// By how much the revision may exceed the one that log time gives, because keys have arrived
-    /// from a shard whose log time is ahead.
+    /// Level 1's place for the lead of the revision ([`crate::level_1::has_lead_only_for_moves`]).
     #[prost(uint64, tag = "10")]
     pub(crate) revision_lead: u64,
     /// The revision at which slots have last left this shard.

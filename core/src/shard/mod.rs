@@ -29,7 +29,14 @@ pub const SLOT_BYTES_MAX: u64 = 64 << 20;
 pub const REVISION_MARGIN: u64 = 86_400_000 << REVISION_BITS;
 /// Each millisecond of log time provides 2^10 revisions, which is more than a cluster can use in
 /// that time.
-pub(crate) const REVISION_BITS: u32 = 10;
+const REVISION_BITS: u32 = 10;
+/// The epoch of revisions: the start of 2025, in Unix milliseconds.
+const REVISION_EPOCH_MS: u64 = 1_735_689_600_000;
+
+/// Returns the revision that a log time gives.
+pub const fn revision_at(time: crate::base::stamp::UnixMillis) -> u64 {
+    time.0.saturating_sub(REVISION_EPOCH_MS) << REVISION_BITS
+}
 
 /// The limit on the encoded size of the ACL users of a shard, in bytes. Every change sends a copy
 /// of all users to each shard.

@@ -361,6 +361,8 @@ fn restore_machine(state: &mut Replicated, record: MachineRecord) -> Result<(), 
     state.keyspace.set_hash_key(record.hash_key.try_into().map_err(|_| INVALID_RECORD)?);
     state.revision = if is_injected(Canary::SnapshotLacksTokens) { 0 } else { record.revision };
     (state.applied, state.last_time_us) = (record.applied, record.last_time_us);
+    state.revision_lead =
+        if is_injected(Canary::SnapshotLacksLead) { 0 } else { record.revision_lead };
     state.waiters.set_next_number(record.next_waiter);
     Ok(())
 }

@@ -349,6 +349,7 @@ fn machine_record(state: &Replicated) -> MachineRecord {
         hash_key: state.keyspace.hash_key().to_vec(),
         next_waiter: if has_waiters { state.waiters.next_number() } else { 0 },
         last_time_us: state.last_time_us,
+        revision_lead: state.revision_lead,
     }
 }
 

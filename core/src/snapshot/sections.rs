@@ -63,6 +63,8 @@ pub(super) struct MachineRecord {
     pub(super) next_waiter: u64,
     #[prost(uint64, tag = "11")]
     pub(super) last_time_us: u64,
+    #[prost(uint64, tag = "12")]
+    pub(super) revision_lead: u64,
 }
 
 #[derive(prost::Message)]

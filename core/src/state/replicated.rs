@@ -44,6 +44,8 @@ pub struct Replicated {
     pub(crate) stamp: Stamp,
     /// The last value of `TIME` that a request in the log has used (`time.rs`), or 0.
     pub(crate) last_time_us: u64,
+    /// By how much a floor has raised the revision above the one that log time gives. It never falls.
+    pub(crate) revision_lead: u64,
     /// The cluster id, or 0 before bootstrap.
     pub(crate) cluster_id: u128,
     /// The semantics level, which determines how entries are interpreted.
@@ -72,6 +74,7 @@ impl Default for Replicated {
             applied: 0,
             stamp: Stamp::default(),
             last_time_us: 0,
+            revision_lead: 0,
             cluster_id: 0,
             level: FIRST_LEVEL,
             keyspace: Keyspace::default(),
@@ -99,6 +102,11 @@ impl Replicated {
     /// The revision of the last change.
     pub const fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// By how much fencing tokens may exceed [`crate::shard::revision_at`] the time of their grant.
+    pub fn revision_lead(&self) -> u64 {
+        self.revision_lead.max(self.shard().map_or(0, |layout| layout.record().revision_lead))
     }
 
     /// The settings that all nodes share.
@@ -242,6 +250,7 @@ impl Replicated {
         if !level_1::shares_time(self.level) {
             put(u128::from(self.last_time_us));
         }
+        Some(u128::from(self.revision_lead)).filter(|term| *term != 0).into_iter().for_each(put);
         terms
     }
 }

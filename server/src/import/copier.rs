@@ -8,9 +8,10 @@ use std::time::Duration;
 use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::shard::SlotSet;
+use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::shard::{SlotSet, revision_at};
 use steadfast_core::state::load::LoadRoom;
-use steadfast_replication::ports::{LocalBoxFuture, Stream};
+use steadfast_replication::ports::{Clock, LocalBoxFuture, Stream};
 use tokio::time::{Instant, sleep};
 
 use super::ImportError;
@@ -27,6 +28,7 @@ use super::status::TargetStatus;
 use super::target::{Target, handle_error};
 use crate::commands::{find, is_known};
 use crate::errors::{NO_LOCAL_DISK, NO_PASSWORD_CONFIGURED};
+use crate::os::SystemClock;
 use crate::redis_format::{RdbEntry, RdbItem, convert_payload};
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -544,6 +546,10 @@ impl Copier {
             }
             RdbItem::Setting(_) | RdbItem::User(_) if self.options.skips_definitions => {}
             RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
+            RdbItem::FencingLead(lead) => {
+                let token = revision_at(UnixMillis(SystemClock.wall_ms())).saturating_add(lead);
+                self.send(&[b"FENCEFLOOR", token.to_string().as_bytes()]).await?;
+            }
             RdbItem::DataLimit(bytes) => self.apply_data_limit(bytes).await?,
             RdbItem::UnfinishedIndex => {
                 self.stats.has_unfinished_index = true;

@@ -305,7 +305,7 @@ impl Selection for PastSelection {
                 ) && self.filter.pattern.is_none()
                     && self.filter.has_database(0)
             }
-            item => matches!(item, RdbItem::FencingToken(_)),
+            item => matches!(item, RdbItem::FencingToken(_) | RdbItem::FencingLead(_)),
         }
     }
 }

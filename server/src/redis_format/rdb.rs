@@ -19,6 +19,8 @@ use super::version::RdbVersion;
 
 /// The auxiliary field that holds the highest fencing token issued by the node that wrote the file.
 pub(super) const FENCING_TOKEN: &str = "steadfast-fencing-token";
+/// The auxiliary field that says how far that node's tokens were ahead of its clock, if they were.
+pub(super) const FENCING_LEAD: &str = "steadfast-fencing-lead";
 /// The auxiliary field that marks a file as saved by a node under `dbfilename`.
 pub(super) const SAVE_MARKER: &str = "steadfast-save";
 /// The auxiliary field with the ID of the cluster that wrote the file, in hexadecimal.
@@ -135,6 +137,8 @@ pub enum RdbItem {
     Skipped(String),
     /// The highest fencing token issued by the node that wrote the file, in decimal.
     FencingToken(Vec<u8>),
+    /// By how much that node's tokens, also the later ones, exceed those that the clock gives.
+    FencingLead(u64),
     /// The limit on the data of the node that wrote the file, in bytes.
     DataLimit(u64),
     /// A search index was being built, so the data can need more memory than it had.
@@ -299,6 +303,9 @@ impl<'a, R: Read> RdbReader<'a, R> {
                 Some(RdbItem::Shard(shard.ok_or_else(|| self.input.damaged("invalid slots"))?))
             }
             Ok(FENCING_TOKEN) => Some(RdbItem::FencingToken(self.text()?)),
+            Ok(FENCING_LEAD) => {
+                parse_int(&self.text()?).map(i64::unsigned_abs).map(RdbItem::FencingLead)
+            }
             Ok(DATA_LIMIT) => {
                 parse_int(&self.text()?).map(i64::unsigned_abs).map(RdbItem::DataLimit)
             }

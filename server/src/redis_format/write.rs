@@ -10,7 +10,7 @@ use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
 use super::rdb::{
-    CLUSTER, DATA_LIMIT, FENCING_TOKEN, OMITTED_PASSWORD, ROLE, SAVE_MARKER, SHARD,
+    CLUSTER, DATA_LIMIT, FENCING_LEAD, FENCING_TOKEN, OMITTED_PASSWORD, ROLE, SAVE_MARKER, SHARD,
     UNFINISHED_INDEX, opcode,
 };
 use super::shard::ShardSlots;
@@ -93,6 +93,9 @@ impl RdbWriter {
         let mut file = Self::new(compatibility, state.last_stamp().wall_ms(), out);
         file.aux_field(CLUSTER, format!("{:032x}", state.cluster_id()).as_bytes(), out);
         file.aux_field(FENCING_TOKEN, state.revision().to_string().as_bytes(), out);
+        if state.revision_lead() > 0 {
+            file.aux_field(FENCING_LEAD, state.revision_lead().to_string().as_bytes(), out);
+        }
         if let Some(layout) = state.shard() {
             file.aux_field(SHARD, ShardSlots::of(layout).encode().as_bytes(), out);
         }

@@ -180,7 +180,7 @@ pub(super) fn set_nodes(state: &mut State, nodes: &str) -> Result<()> {
 /// Applies [`Control::RaiseRevision`].
 pub(super) fn follow_revision(state: &mut State, floor: u64) -> Result<()> {
     state.shard().ok_or(NOT_A_SHARD)?;
-    moves::raise_revision(state, floor);
+    state.raise_token_floor(floor);
     Ok(())
 }
 
@@ -275,7 +275,7 @@ fn store_layout(state: &mut State, layout: &Layout) {
     // A repair asks only the remaining shards for their highest token.
     let removed = layout.shards().iter().map(|shard| shard.last_revision).max();
     if let Some(revision) = removed.filter(|it| *it > state.revision) {
-        moves::raise_revision(state, revision);
+        state.raise_token_floor(revision);
     }
     if layout.local_index() == Some(CONFIGURATION_SHARD) && layout.version() == 0 {
         raise_version(state); // the other shards then fetch their first copy

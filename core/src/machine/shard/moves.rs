@@ -349,7 +349,7 @@ impl Executor<'_> {
 
     fn activate(&mut self, batch: Batch) {
         self.load(Side::Incoming, &batch, LoadPurpose::Activate(time_shift(&batch)));
-        raise_revision(self.state, 0); // records what the batch has raised
+        self.state.raise_token_floor(0); // records what the batch has raised
         change_layout(self.state, |layout| {
             layout.transfer(&batch);
             layout.raise_batch_number(batch.source as usize, batch.number);
@@ -365,7 +365,7 @@ impl Executor<'_> {
     /// Those shards no longer accept this shard's earlier batches. If there are many keys to delete,
     /// the step must be repeated.
     fn repair(&mut self, revision: u64, open_number: u64) {
-        raise_revision(self.state, revision);
+        self.state.raise_token_floor(revision);
         self.state.commit();
         let Some(layout) = &self.state.shard().cloned() else { return };
         match layout.incoming() {
@@ -408,7 +408,7 @@ impl Executor<'_> {
 }
 
 fn take_lost_slots(state: &mut State, lost: u32, revision: u64) {
-    raise_revision(state, revision);
+    state.raise_token_floor(revision);
     change_layout(state, |layout| {
         layout.take_slots_of(lost);
         layout.watch_revision_min = layout.sent_revision;
@@ -454,14 +454,6 @@ fn set_phase(state: &mut State, mut batch: Batch, phase: BatchPhase) {
 fn time_shift(batch: &Batch) -> i64 {
     let shift = batch.received_at.wrapping_sub(batch.frozen_at) as i64;
     if is_injected(Canary::MoveKeepsTimes) { 0 } else { shift }
-}
-
-/// Raises the revision to at least `floor`, and records how far it is ahead of log time. Otherwise a
-/// node that has lost its last entries would reuse fencing tokens.
-pub(super) fn raise_revision(state: &mut State, floor: u64) {
-    state.raise_revision(floor.min(i64::MAX as u64));
-    let lead = state.revision.saturating_sub(state.revision_of_log_time());
-    change_layout(state, |layout| layout.revision_lead = layout.revision_lead.max(lead));
 }
 
 /// Returns a revision that is higher than that of any earlier `WATCH`, and no higher than that of a

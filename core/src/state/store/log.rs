@@ -8,14 +8,12 @@ use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::Work;
 use crate::base::stamp::{NEVER, Stamp, UnixMillis};
 use crate::level_1;
-use crate::shard::REVISION_BITS;
+use crate::shard::revision_at;
 use crate::state::eviction::class_rules;
 use crate::state::gateways::Gateways;
 use crate::state::pubsub::Subscriber;
+use crate::state::tables::shards::change_layout;
 use crate::state::waiters::Waiters;
-
-/// The epoch of revisions: the start of 2025, in Unix milliseconds.
-const REVISION_EPOCH_MS: u64 = 1_735_689_600_000;
 
 impl State {
     /// Adopts the stamp of the next entry. Log time never decreases, and never reaches the value
@@ -82,13 +80,19 @@ impl State {
 
     /// Returns a revision that no fencing token has exceeded so far, even in lost entries.
     pub fn revision_max(&self) -> u64 {
-        let lead = self.shard().map_or(0, |layout| layout.record().revision_lead);
-        self.revision.max(self.revision_of_log_time().saturating_add(lead))
+        self.revision.max(revision_at(self.stamp.time).saturating_add(self.revision_lead()))
     }
 
-    /// Returns the revision that the current log time gives.
-    pub(crate) fn revision_of_log_time(&self) -> u64 {
-        self.stamp.time.0.saturating_sub(REVISION_EPOCH_MS) << REVISION_BITS
+    /// Makes all later fencing tokens higher than `floor`. They then keep their distance from log
+    /// time, so that a node which has lost its last entries does not reuse one.
+    pub(crate) fn raise_token_floor(&mut self, floor: u64) {
+        self.raise_revision(floor.min(i64::MAX as u64));
+        let lead = self.revision.saturating_sub(revision_at(self.stamp.time));
+        if level_1::has_lead_only_for_moves(self.level) {
+            change_layout(self, |layout| layout.revision_lead = layout.revision_lead.max(lead));
+        } else {
+            self.replicated.revision_lead = self.revision_lead.max(lead);
+        }
     }
 
     /// Advances the revision past the writes that offline recovery skips.

@@ -233,3 +233,25 @@ fn a_restore_never_lowers_the_fencing_token() {
     assert!(next_token(&mut cluster.nodes[1].client()) > highest);
     cluster.assert_equal();
 }
+
+/// The tokens after a floor keep their distance from the clock, so they also exceed those that were
+/// granted after the copy or the file was made.
+#[test]
+fn tokens_above_a_floor_keep_rising_after_a_loss() {
+    let (dir, copy) = (TempDir::new(), TempDir::new());
+    let mut node = Node::start(dir.path(), &[]);
+    assert_replies(&mut node.client(), &[("FENCEFLOOR 4611686018427387904", "OK"), ("SAVE", "OK")]);
+    node.kill();
+    copy_dir(dir.path(), copy.path());
+    let saved = directory_with(&dir.path().join("dump.rdb"));
+    node.restart();
+    let mut client = node.client();
+    for _ in 0..50 {
+        next_token(&mut client);
+        assert_replies(&mut client, &[("DEL lock", "1")]);
+    }
+    let highest = next_token(&mut client);
+    for dir in [copy, saved] {
+        assert!(next_token(&mut Node::start(dir.path(), &[]).client()) > highest);
+    }
+}
