@@ -142,6 +142,7 @@ impl ClusterStatus {
         };
         let mut group = assess(&ids.into_iter().map(probe).collect::<Vec<_>>());
         group.add(group.shard_problems(false));
+        group.add(group.data_problems());
         if let Some(Report { shards: Some(Ok(reply)), .. }) = reports.first() {
             group.health = reply.shards.iter().fold(group.health, |all, it| all.worse(it.health()));
         }

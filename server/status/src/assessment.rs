@@ -176,6 +176,11 @@ impl Assessment {
         self.statuses().filter_map(|status| status.last_backup_ms).max()
     }
 
+    /// Returns the warnings about the application's data, which are no reason to postpone maintenance.
+    pub fn data_problems(&self) -> (Health, Vec<String>) {
+        (Health::Degraded, reported(&self.nodes, &is_about_data))
+    }
+
     /// Returns the problems that involve other shards, and the health of a deployment that has them. A
     /// caller that `asks_all_shards` finds the causes of broken links itself, so those are left out.
     pub fn shard_problems(&self, asks_all_shards: bool) -> (Health, Vec<String>) {
@@ -302,8 +307,14 @@ fn assess_node(probe: &Probe, replies: &[&StatusReply], leader: Option<u64>) -> 
     }
 }
 
+fn is_about_data(problem: &Problem) -> bool {
+    matches!(&*problem.name, "evicting-without-ttl" | "jobs-set-aside")
+}
+
 fn condition_of(status: &NodeStatus, is_cut_off: bool) -> (Condition, Vec<String>) {
-    let is_own = |it: &&Problem| !it.name.starts_with("peer-") && !it.name.starts_with("shard-");
+    let is_own = |it: &&Problem| {
+        !it.name.starts_with("peer-") && !it.name.starts_with("shard-") && !is_about_data(it)
+    };
     let own: Vec<&Problem> = status.problems.iter().filter(is_own).collect();
     let messages = || own.iter().map(|problem| problem.message.clone()).collect();
     let (condition, text) = match own.first() {

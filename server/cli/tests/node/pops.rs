@@ -67,6 +67,9 @@ fn job_that_was_being_written_at_a_crash_is_set_aside_and_reported() {
     let mut operator = node.client();
     assert_eq!(query(&mut operator, "KEYS *"), "[q:steadfast:unconfirmed]");
     assert!(query(&mut operator, "INFO health").contains("jobs-set-aside"));
+    // The warning must not hold up a rolling restart.
+    crate::shard_tools::check(Some(&node), "cluster status", 0, "may or may not");
+    crate::shard_tools::check(Some(&node), "status", 1, "may or may not");
     query(&mut operator, "LMOVE q:steadfast:unconfirmed q RIGHT RIGHT");
     assert!(!query(&mut operator, "INFO health").contains("jobs-set-aside"));
 }

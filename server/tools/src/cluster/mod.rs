@@ -38,7 +38,11 @@ pub(crate) fn run(ClusterArgs { node: args, action }: &ClusterArgs) -> ExitCode 
         eprintln!("note: this command changes only shard {name}");
     }
     let result = match action {
-        ClusterAction::Status { json } => return status::print(&status::assess_group(args), *json),
+        ClusterAction::Status { json } => {
+            let mut group = status::assess_group(args);
+            group.notes.extend(group.data_problems().1);
+            return status::print(&group, *json);
+        }
         ClusterAction::Secret { dir } => stored_secret(dir),
         ClusterAction::Transfer { node } => transfer_leadership(args, Some(*node)),
         ClusterAction::Stepdown => transfer_leadership(args, None),

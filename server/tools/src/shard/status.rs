@@ -27,12 +27,15 @@ struct ShardStatus<'a> {
 
 /// Runs `steadfast status`, which covers all shards if the node belongs to one, and otherwise its cluster.
 pub(crate) fn run_for_any_node(node: &NodeArgs, as_json: bool) -> ExitCode {
-    let group = assess_group(node);
+    let mut group = assess_group(node);
     let is_shard = group.statuses().any(|status| status.shard.is_some());
     match is_shard.then(|| ShardNode::connect(node)) {
         Some(Ok(seed)) if !seed.report.is_unsharded => run(node, as_json),
         Some(Err(_)) if group.health == Health::Healthy => run(node, as_json),
-        _ => group_status::print(&group, as_json),
+        _ => {
+            group.add(group.data_problems());
+            group_status::print(&group, as_json)
+        }
     }
 }
 
@@ -141,6 +144,7 @@ impl<'a> ShardStatus<'a> {
         let info = node.call(&["INFO", "memory", "keyspace"]).ok();
         let mut group = assess_group(&node.args);
         group.add(group.shard_problems(true));
+        group.add(group.data_problems());
         let reports = group.nodes.iter().filter(|it| it.has_replied).filter_map(|it| {
             Some((it.id, ShardNode::connect_at(&it.address, &listed.name, &node.args).ok()?.report))
         });
