@@ -144,6 +144,9 @@ pub(crate) fn not_leader(leader: u64) -> ReplyError {
 /// BGSAVE and SAVE while a snapshot is being taken.
 pub(crate) const SAVE_IN_PROGRESS: ReplyError =
     ReplyError::from_static("ERR Background save already in progress");
+/// SHUTDOWN SAVE, when the RDB file could not be written.
+pub(crate) const SHUTDOWN_FAILED: ReplyError =
+    ReplyError::from_static("ERR Errors trying to SHUTDOWN. Check logs.");
 /// SAVE, when the RDB file could not be written.
 pub(crate) fn save_failed(reason: &str) -> ReplyError {
     ReplyError::new(format!("ERR {reason}. The previous file and the node's data are unchanged"))

@@ -76,6 +76,12 @@ pub(crate) enum FatalError {
          import. Nothing was changed. Start it without --shard, or give the shard new data directories."
     )]
     ImportIntoShard,
+    #[error(
+        "this copy is from before its cluster became a shard, so other shards may own its keys by now. \
+         It has served no client. Restore a later copy, or use `steadfast shard replace`. If the \
+         cluster has not become a shard yet, start this node once without --shard."
+    )]
+    CopyFromBeforeSharding,
     /// The RDB file could not be written during a shutdown.
     #[error("{0}. This node had no persistence, so its data is lost")]
     FinalSave(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -105,6 +111,8 @@ pub(crate) struct Lifecycle {
     has_started: bool,
     /// The client that imports Redis's files. No other client is served until it has finished.
     importer: Option<u64>,
+    /// Set on a shard with `--adopt-copy`, until the other shards have confirmed its slots.
+    is_unconfirmed_copy: bool,
     shutdown: Shutdown,
     /// When the shutdown took its first step.
     stopping_since: Duration,
@@ -134,6 +142,14 @@ impl Lifecycle {
 
     pub(crate) const fn finish_start(&mut self) {
         self.has_started = true;
+    }
+
+    pub(crate) const fn is_unconfirmed_copy(&self) -> bool {
+        self.is_unconfirmed_copy
+    }
+
+    pub(crate) const fn set_unconfirmed_copy(&mut self, is_unconfirmed: bool) {
+        self.is_unconfirmed_copy = is_unconfirmed;
     }
 
     pub(crate) const fn is_importing(&self) -> bool {

@@ -55,6 +55,9 @@ pub trait Process {
     /// than once.
     fn report_ready(&self) {}
 
+    /// Records that the next start needs no `--adopt-copy`.
+    fn record_confirmed_copy(&self) {}
+
     /// Fills `bytes` with cryptographically secure random data.
     ///
     /// # Errors
@@ -102,8 +105,8 @@ pub trait Process {
 pub struct FileReport {
     /// The name and the message of each health problem. None of them makes the node unready.
     pub warnings: Vec<(&'static str, String)>,
-    /// Whether `steadfast archive` is running on the data directory, and its last update succeeded.
-    pub is_archived: bool,
+    /// The Unix time up to which a running `steadfast archive` has stored the log.
+    pub archived_ms: Option<u64>,
 }
 
 /// A request to stop the process that does not come through the event loop.

@@ -34,6 +34,11 @@ pub(crate) enum Failure {
     ShardTimeout,
     #[error("The node does not accept this user name and password, or the user is disabled.")]
     Credentials,
+    #[error(
+        "This user has no password, so the console needs its token. It is in the node's log after \
+         \"web console\", and in the link that launchpad prints."
+    )]
+    Token,
     #[error("The reply is too large for the console. Read it with a Redis client.")]
     TooLarge,
     /// The console has not sent a change, because of the user's input or the current data.
@@ -88,7 +93,7 @@ impl Failure {
             Self::Refused(_) => "Access refused",
             Self::Unreachable(_) | Self::Timeout => "The node is unavailable",
             Self::ShardTimeout => "A shard is unavailable",
-            Self::Credentials => "Login failed",
+            Self::Credentials | Self::Token => "Login failed",
             Self::TooLarge => "Too large to show",
             Self::Rejected(_) => "Not possible",
             Self::ReadOnly => "Read-only",
@@ -97,7 +102,9 @@ impl Failure {
 
     pub(crate) fn status(&self) -> StatusCode {
         match self {
-            Self::Refused(_) | Self::Credentials | Self::ReadOnly => StatusCode::FORBIDDEN,
+            Self::Refused(_) | Self::Credentials | Self::Token | Self::ReadOnly => {
+                StatusCode::FORBIDDEN
+            }
             Self::Rejected(_) => StatusCode::CONFLICT,
             _ if self.is_denied() => StatusCode::FORBIDDEN,
             _ if self.moved_to().is_some() => StatusCode::NOT_FOUND,
@@ -112,6 +119,7 @@ impl Failure {
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error {
+            ConnectError::NeedsToken => Self::Token,
             ConnectError::Refused(text) => Self::Refused(text),
             ConnectError::Unreachable(text) => Self::Unreachable(text),
         }

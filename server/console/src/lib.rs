@@ -42,6 +42,7 @@ pub use ports::{
     Browser, ConnectError, Connected, Connecting, Connector, DemoReport, NodeAction, NodeState,
     Stream, Supervisor,
 };
+pub use sessions::random_secret;
 
 use page_request::Console;
 use pages::{action, clients, history, indexes, keys, locks, login, overview, prompt, value};

@@ -13,7 +13,7 @@ use crate::info::Info;
 use crate::key_groups::{Grouping, ScanQuery, ScanResult, Scans};
 use crate::ports::{Browser, Connected, Connector, NodeState, Supervisor};
 use crate::resp::Connection;
-use crate::sessions::{Credentials, Session, Sessions};
+use crate::sessions::{Credentials, Session, Sessions, is_same_secret};
 use crate::text::error_code;
 
 /// The most connections that the console has open at once, for all browsers together.
@@ -62,6 +62,13 @@ impl NodeAccess {
             deadline: Instant::now() + REQUEST_TIMEOUT,
             silent: Arc::default(),
         }
+    }
+
+    /// Notes whether the browser has presented the console's token.
+    pub(crate) fn with_token(mut self, token: &str) -> Self {
+        let expected = self.console.connector.token();
+        self.browser.has_token = expected.is_some_and(|it| is_same_secret(it, token.trim()));
+        self
     }
 
     fn silent(&self) -> MutexGuard<'_, Vec<u64>> {

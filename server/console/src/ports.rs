@@ -22,6 +22,8 @@ pub struct Browser {
     pub is_tls: bool,
     /// Whether the request's headers show that a proxy forwarded it. The console sets this field.
     pub is_proxied: bool,
+    /// Whether the browser has presented [`Connector::token`]. The console sets this field.
+    pub has_token: bool,
 }
 
 impl Browser {
@@ -36,11 +38,13 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// Why there is no connection to a node. Each variant holds a message for the user.
+/// Why there is no connection to a node. A text is a message for the user.
 #[derive(Debug)]
 pub enum ConnectError {
     /// The node does not allow this browser to connect.
     Refused(String),
+    /// The user has no password, and the browser has not presented the token.
+    NeedsToken,
     /// The node cannot serve a connection now.
     Unreachable(String),
 }
@@ -72,6 +76,11 @@ pub trait Connector: Send + Sync + 'static {
 
     /// Returns the name of the shard to which the nodes belong, or `None` without shards.
     fn shard(&self) -> Option<&str>;
+
+    /// Returns the secret that stands in for a password, if the user has none.
+    fn token(&self) -> Option<&str> {
+        None
+    }
 
     /// Returns the supervisor of a development cluster. Without one, the console reaches one node.
     fn supervisor(&self) -> Option<&dyn Supervisor> {

@@ -45,6 +45,8 @@ pub(crate) struct SessionState {
     pub(crate) transcript: VecDeque<(String, String)>,
     /// Whether the user was allowed to stop a node when a node last answered that question.
     pub(crate) may_control: bool,
+    /// Whether the session began with the console's token.
+    pub(crate) has_token: bool,
 }
 
 impl Session {
@@ -110,11 +112,12 @@ impl Sessions {
     }
 }
 
-fn is_same_secret(one: &str, other: &str) -> bool {
+pub(crate) fn is_same_secret(one: &str, other: &str) -> bool {
     one.as_bytes().ct_eq(other.as_bytes()).into()
 }
 
-fn random_secret() -> String {
+/// Returns 192 random bits in hexadecimal.
+pub fn random_secret() -> String {
     let mut bytes = [0; 24];
     getrandom::fill(&mut bytes).expect("the operating system provides random bytes");
     bytes.iter().fold(String::new(), |mut text, byte| {

@@ -18,7 +18,7 @@ use crate::config::users::UNKNOWN_PASSWORD;
 use crate::replica::wait::DeferredCommand;
 
 /// The largest argument that FENCEFLOOR accepts. The limit leaves headroom for future tokens.
-const TOKEN_FLOOR_MAX: i64 = 1 << 62;
+const TOKEN_FLOOR_MAX: i64 = 3 << 61;
 
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Server,
@@ -121,7 +121,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             handler: LocalHandler::Shutdown(shutdown),
 
             summary: "Syncs the log to disk and stops this node.",
-            syntax: "[NOSAVE | SAVE]",
+            syntax: "[NOSAVE | SAVE] [FORCE]",
             since: "1.0.0",
             complexity: "O(1)",
         },
@@ -219,6 +219,12 @@ fn info(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
 
 fn lastsave(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::Int(node.rdb_saves.last_save_seconds() as i64))
+}
+
+/// Returns whether the arguments of SHUTDOWN let the node stop only after a successful save.
+pub(crate) fn requires_save(argv: &[&[u8]]) -> bool {
+    let options = || argv[1..].iter().map(|option| option.to_ascii_uppercase());
+    options().any(|it| it == b"SAVE") && options().all(|it| matches!(&*it, b"SAVE" | b"NOW"))
 }
 
 /// SAVE and NOSAVE affect only the RDB file, because every acknowledged write is in the log.

@@ -40,6 +40,7 @@ use steadfast_core::spec::{
 };
 use steadfast_core::txn::Handler;
 
+pub(crate) use admin::requires_save;
 pub(crate) use clients::{logged_unblock, parse_unblock};
 pub(crate) use cluster::check_enabled;
 pub use command::docs as command_docs;

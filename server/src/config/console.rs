@@ -42,7 +42,7 @@ pub(super) const TABLE: &[Directive] = &[
         "console",
         ValueSyntax::OneOf(&["no", "local", "yes"]),
         "serve the web console on `metrics-port`. With `local`, only browsers on this machine may \
-         use it. With `yes`, the port gives access to the data, so protect it like `port` \
+         use it. With `yes`, other browsers need a password or the token that the node logs \
          (docs/console.md)",
         Effect::Startup(Custom(
             |c| name_of(ACCESS, c.console.access).to_owned(),

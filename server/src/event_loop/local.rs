@@ -17,10 +17,11 @@ use super::shard::routing;
 use crate::client::{Client, ExecPlan, PlannedCall, ReadRoute, ReplySlot};
 use crate::commands::{
     Closing, LocalHandler, RewriteFn, check_enabled, config_change, logged_unblock,
-    parse_once_query, parse_unblock, send_local_reply,
+    parse_once_query, parse_unblock, requires_save, send_local_reply,
 };
 use crate::config::Config;
 use crate::errors;
+use crate::replica::wait::DeferredCommand;
 use crate::stats::RunningCommand;
 
 /// The arguments of a command.
@@ -60,17 +61,11 @@ impl EventLoop {
                 self.enqueue_read(client, call.settings, ReadRoute::Dump, argv);
                 client.replies.borrow_mut().stall(); // no command may follow a dump
             }
-            LocalHandler::Await(parse) => match parse(argv).and_then(|command| {
-                self.deferred_commands.defer(
-                    self.front.env.config(),
-                    client,
-                    call.settings.protocol,
-                    command,
-                )
-            }) {
-                Ok(()) => self.poll_deferred_commands(false),
-                Err(error) => send_reply(client, call, &Reply::Error(error)),
-            },
+            LocalHandler::Await(parse) => self.defer(client, call, parse(argv)),
+            LocalHandler::Shutdown(_) if requires_save(argv) => {
+                let failures = self.rdb_saves.request_before_shutdown();
+                self.defer(client, call, Ok(DeferredCommand::Shutdown { failures }));
+            }
             LocalHandler::Logged(logged) => match self.rewrite_for_log(logged, argv) {
                 Ok(logged) => {
                     self.propose_logged(client, call, request, &logged);
@@ -94,6 +89,19 @@ impl EventLoop {
                 Ok(Some(logged)) => self.propose_replicated_part(client, call, request, logged),
                 Err(error) => send_reply(client, call, &Reply::Error(error)),
             },
+        }
+    }
+
+    fn defer(
+        &mut self,
+        client: &Rc<Client>,
+        call: &CallState,
+        command: Result<DeferredCommand, ReplyError>,
+    ) {
+        let (config, protocol) = (self.front.env.config(), call.settings.protocol);
+        match command.and_then(|it| self.deferred_commands.defer(config, client, protocol, it)) {
+            Ok(()) => self.poll_deferred_commands(false),
+            Err(error) => send_reply(client, call, &Reply::Error(error)),
         }
     }
 

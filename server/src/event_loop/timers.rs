@@ -130,9 +130,8 @@ impl EventLoop {
         if self.timers.announced.replace(current) == Some(current) {
             return;
         }
-        if self.front.env.process().file_report().is_archived {
-            let now_ms = self.front.env.wall_ms();
-            self.replica.status().record_backup(now_ms, now_ms);
+        if let Some(at_ms) = self.front.env.process().file_report().archived_ms {
+            self.replica.status().record_backup(at_ms, self.front.env.wall_ms());
         }
         if !self.config().members.is_empty() {
             self.replica.status().announce_summary(status::node_status(self.view()).to_json());

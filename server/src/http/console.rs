@@ -28,6 +28,7 @@ pub(super) struct ConnectionRequest {
 /// Opens connections to the event loop of this process.
 pub(super) struct LocalConnector {
     pub(super) access: ConsoleAccess,
+    pub(super) token: Option<String>,
     pub(super) shard: Option<String>,
     pub(super) requests: mpsc::Sender<ConnectionRequest>,
 }
@@ -38,21 +39,24 @@ impl Connector for LocalConnector {
             if self.access != ConsoleAccess::Yes && !browser.is_local() {
                 return Err(Refusal::NotLocal.into());
             }
-            let unreachable = || {
-                ConnectError::Unreachable(
-                    "This node is starting, busy or shutting down.".to_owned(),
-                )
-            };
             let (response, receiver) = oneshot::channel();
             let sent = self.requests.try_send(ConnectionRequest { browser, user, response });
-            sent.map_err(|_| unreachable())?;
-            receiver.await.map_err(|_| unreachable())?
+            sent.map_err(|_| not_serving())?;
+            receiver.await.map_err(|_| not_serving())?
         })
     }
 
     fn shard(&self) -> Option<&str> {
         self.shard.as_deref()
     }
+
+    fn token(&self) -> Option<&str> {
+        self.token.as_deref()
+    }
+}
+
+fn not_serving() -> ConnectError {
+    ConnectError::Unreachable("This node is starting, busy or shutting down.".to_owned())
 }
 
 /// Why a browser may not use the console.
@@ -129,6 +133,13 @@ fn admit(
     let event_loop = event_loop.borrow();
     let user = event_loop.view().machine().users().get(user.as_bytes());
     let is_current = event_loop.view().front.lifecycle.is_serving();
+    // Redis drops HTTP requests, so the console must not be open to every service that fetches URLs.
+    if user.is_some_and(|user| user.needs_no_password())
+        && !browser.is_local()
+        && !browser.has_token
+    {
+        return Err(if is_current { ConnectError::NeedsToken } else { not_serving() });
+    }
     let may_write = event_loop.config().console.writes_without_password
         || is_current && user.is_some_and(|user| !user.needs_no_password());
     Ok(Connected { stream: Box::new(console_end), may_write })

@@ -62,6 +62,7 @@ impl HttpRequests {
 /// caller must run [`Monitoring::wait_for_event_loop`].
 pub(crate) fn router(
     config: &Config,
+    console_token: Option<String>,
     clock: Arc<dyn Clock>,
 ) -> (Router, Arc<Monitoring>, HttpRequests) {
     let (monitoring, reports) = Monitoring::new();
@@ -77,7 +78,7 @@ pub(crate) fn router(
     let router = match config.console.access {
         ConsoleAccess::No => router.fallback(not_found),
         access => {
-            let connector = LocalConnector { access, shard, requests };
+            let connector = LocalConnector { access, token: console_token, shard, requests };
             router.fallback_service(steadfast_console::router(connector, &config.console.hosts))
         }
     };

@@ -352,6 +352,11 @@ fn shard_warnings(node: NodeView<'_>) -> Vec<Problem> {
         );
     }
     let recovery = match layout.state() {
+        ShardState::Serving if node.front.lifecycle.is_unconfirmed_copy() => Some(
+            "this node runs from a copy, and serves no key until every other shard has confirmed its \
+             slots. Start the shards that are down. If the whole shard has new addresses or is the \
+             only one, run `steadfast shard replace`",
+        ),
         ShardState::Serving => layout.lost_owner().map(|_| {
             "a shard was given up, and its slots are served again once every other shard knows that. \
              Start the shards that are down, or give them up too"

@@ -14,7 +14,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
@@ -45,6 +45,8 @@ struct WatchState {
     polled_at: Duration,
     /// Whether another process has the lock file open.
     is_archiving: bool,
+    /// When [`DirWatcher::listing_age`] was first called.
+    counts_from: Option<Duration>,
 }
 
 /// A process that has opened the directory.
@@ -73,12 +75,25 @@ impl DirWatcher {
                 readers: vec![initial],
                 polled_at,
                 is_archiving: false,
+                counts_from: None,
             }),
         })
     }
 
     /// Returns how long the oldest active reader has been reading.
     pub(super) fn read_duration(&self) -> Option<Duration> {
+        self.poll().longest_since(Duration::ZERO)
+    }
+
+    /// Returns the same for the readers that have begun since the first call.
+    pub(super) fn listing_age(&self) -> Option<Duration> {
+        let mut state = self.poll();
+        let now = state.polled_at;
+        let from = *state.counts_from.get_or_insert(now);
+        state.longest_since(from)
+    }
+
+    fn poll(&self) -> MutexGuard<'_, WatchState> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (now, started) = (SystemClock.monotonic(), state.polled_at);
         let mut buffer = [MaybeUninit::uninit(); BUFFER_BYTES];
@@ -116,7 +131,14 @@ impl DirWatcher {
         }
         state.polled_at = now;
         state.readers.retain(|reader| reader.until.is_none_or(|until| until > now));
-        state.readers.iter().map(|reader| now.saturating_sub(reader.started)).max()
+        state
+    }
+}
+
+impl WatchState {
+    fn longest_since(&self, from: Duration) -> Option<Duration> {
+        let started = self.readers.iter().map(|reader| reader.started).filter(|it| *it >= from);
+        Some(self.polled_at.saturating_sub(started.min()?))
     }
 }
 

@@ -19,7 +19,7 @@ use steadfast_replication::ports::{self, Clock, LocalBoxFuture};
 use super::DirectoryError;
 #[cfg(target_os = "linux")]
 use super::dir_watch::{DirWatcher, GRACE};
-use super::{SystemClock, fill_entropy, platform, sync_thread};
+use super::{SystemClock, archive_time, fill_entropy, platform, sync_thread};
 use crate::private_files::{DIRECTORY_MODE, inherit_owner, parent_of, private_file};
 
 /// A data directory on the file system.
@@ -160,21 +160,14 @@ impl FileDisk {
         self.sync_handle.try_clone()
     }
 
-    /// Notifies the directory's node whether this process keeps an archive of it up to date. The signal
-    /// is a shared lock on the directory, which needs no write access and ends with the process.
-    pub fn set_archived(&self, is_archived: bool) {
-        // After a failure, the node only shows a wrong time for its last backup.
-        if is_archived {
-            let _ = self.sync_handle.try_lock_shared();
-        } else {
-            let _ = self.sync_handle.unlock();
-        }
+    /// Tells the directory's node that this process has archived its log up to a Unix time.
+    pub fn announce_archived(&self, unix_ms: u64) {
+        archive_time::announce(&self.sync_handle, unix_ms);
     }
 
-    /// Returns whether a running process has called [`Self::set_archived`] with `true`.
-    pub(crate) fn is_archived(&self) -> bool {
-        let locked = self.sync_handle.try_lock().map(|()| self.sync_handle.unlock());
-        matches!(locked, Err(TryLockError::WouldBlock))
+    /// Returns the latest time that a running process has passed to [`Self::announce_archived`].
+    pub(crate) fn archived_ms(&self) -> Option<u64> {
+        archive_time::latest(&self.sync_handle)
     }
 
     /// Returns the name of a segment, a snapshot or a `meta` file that another process has deleted.
@@ -309,6 +302,11 @@ impl ports::Disk for FileDisk {
     #[cfg(target_os = "linux")]
     fn external_read_duration(&self) -> Option<Duration> {
         self.watcher.as_ref()?.read_duration()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn external_listing_age(&self) -> Option<Duration> {
+        self.watcher.as_ref()?.listing_age()
     }
 
     fn random_id(&self) -> Option<u128> {

@@ -75,7 +75,7 @@ impl HttpServer {
     async fn serve(&self, stream: TcpStream, keep_open: &KeepOpen) -> io::Result<()> {
         let (address, server) = (stream.peer_addr()?, stream.local_addr()?);
         let (stream, is_tls) = self.negotiate(stream).await?;
-        let browser = Browser { address, server, is_tls, is_proxied: false };
+        let browser = Browser { address, server, is_tls, is_proxied: false, has_token: false };
         let handle_request = service_fn(|mut request: Request<Incoming>| async move {
             // The handler of another method may wait for a request body that never arrives.
             let is_complete = [Method::GET, Method::HEAD].contains(request.method());

@@ -11,6 +11,7 @@
 
 mod allocator;
 mod apply_record;
+mod archive_time;
 mod cgroups;
 mod clients;
 mod clock;
@@ -34,6 +35,8 @@ mod platform;
 mod process;
 mod redis_files;
 mod request_marks;
+#[cfg(target_os = "linux")]
+mod running_redis;
 mod service;
 mod shared_limit;
 mod spill;
@@ -63,6 +66,8 @@ pub use pid_file::PidFile;
 pub use process::SystemProcess;
 pub use redis_files::{OpenFiles, spawn_feed};
 pub(crate) use request_marks::mark_unusual_requests;
+#[cfg(target_os = "linux")]
+pub(crate) use running_redis::is_used_by_redis;
 pub(crate) use service::reap_orphans;
 pub(crate) use service::restart_process;
 pub use service::{daemonize, notify_parent};

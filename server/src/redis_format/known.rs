@@ -21,7 +21,8 @@ const LIST_FILE: &str = "redis-files";
 /// file is only ever appended to.
 const END_BYTES: usize = 4096;
 /// The prefixes of the node's own file names. None of those names contains `.rdb`.
-const RESERVED_PREFIXES: [&str; 11] = [
+const RESERVED_PREFIXES: &[&str] = &[
+    "console-token",
     "end-of-log",
     "import-under-way",
     "lock",
@@ -33,6 +34,7 @@ const RESERVED_PREFIXES: [&str; 11] = [
     "reserve",
     "snapshot-",
     "spare",
+    "unconfirmed-copy",
 ];
 /// The storage layer treats every file with one of these prefixes as its own.
 const ALWAYS_RESERVED_PREFIXES: [&str; 4] = ["adopted-", "damaged-", "history-", "replaced-"];
@@ -44,7 +46,7 @@ pub(crate) fn is_reserved_name(name: &str) -> bool {
     let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(*prefix));
     extension == "part"
         || has_prefix(&ALWAYS_RESERVED_PREFIXES)
-        || has_prefix(&RESERVED_PREFIXES) && !name.contains(".rdb")
+        || has_prefix(RESERVED_PREFIXES) && !name.contains(".rdb")
 }
 
 /// Returns whether a node creates a file with this name, and keeps it across a restart.

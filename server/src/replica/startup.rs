@@ -108,6 +108,9 @@ impl Startup {
         let error = match replica.machine.shard().map_or("", Layout::name) {
             current if current == name => return true,
             "" if front.lifecycle.is_importing() => FatalError::ImportIntoShard,
+            "" if self.has_proposed_shard && front.lifecycle.is_unconfirmed_copy() => {
+                FatalError::CopyFromBeforeSharding
+            }
             "" if self.has_proposed_shard => {
                 if !std::mem::replace(&mut self.has_reported_data, true) {
                     tracing::info!(
@@ -157,6 +160,9 @@ impl Startup {
         Self::differences(replica, front).iter().for_each(|text| tracing::warn!("{text}"));
         // scripts wait for this Redis log message
         tracing::info!("Ready to accept connections tcp");
+        if !front.lifecycle.is_unconfirmed_copy() {
+            front.env.process().record_confirmed_copy();
+        }
         front.env.process().report_ready();
     }
 

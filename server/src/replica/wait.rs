@@ -29,6 +29,11 @@ pub enum DeferredCommand {
     /// SAVE, which writes a point-in-time copy of the state to the RDB file
     /// (`crate::replica::rdb_save`).
     Save,
+    /// SHUTDOWN SAVE, which gets a reply only if more than this many of its saves have failed.
+    Shutdown {
+        /// The failures before this command.
+        failures: u64,
+    },
     /// SYNC, which takes a snapshot of the current state and then sends it
     /// (`crate::replica::snapshot::rdb_stream`).
     Dump,
@@ -159,6 +164,9 @@ impl DeferredCommands {
                 (DeferredCommand::Dump, _) => {
                     start.target.and_then(|index| dump_outcome(replica, index))
                 }
+                (DeferredCommand::Shutdown { failures }, _) => (saves.failed_shutdowns()
+                    > failures)
+                    .then_some(Reply::Error(errors::SHUTDOWN_FAILED)),
                 (DeferredCommand::Save, _) => match start.target {
                     None => Some(Reply::Error(errors::SAVE_IN_PROGRESS)),
                     Some(number) => saves.reply(number),
@@ -174,7 +182,11 @@ impl DeferredCommands {
             let Some(reply) = outcome else {
                 if front.lifecycle.is_closing()
                     || client.replies.borrow().drops_replies()
-                    || replica.is_unavailable() && command != DeferredCommand::Save
+                    || replica.is_unavailable()
+                        && !matches!(
+                            command,
+                            DeferredCommand::Save | DeferredCommand::Shutdown { .. }
+                        )
                 {
                     waiter.to.close_without_reply();
                     return false;
@@ -295,6 +307,7 @@ fn begin(
             Some(index)
         }
         DeferredCommand::Save => saves.request(replica, front).ok(),
+        DeferredCommand::Shutdown { .. } => None,
         DeferredCommand::Dump => {
             if !replica.has_dump_since(applied) {
                 replica.request_snapshot();

@@ -15,6 +15,24 @@ use crate::redis_format::FilesError;
 pub(super) enum StartError {
     #[error("the environment variable {0} is not UTF-8. Set it to a text value")]
     Environment(String),
+    #[error(
+        "a Redis server is still running on {0}. Nothing was changed. Stop it first, or copy its \
+         data while it runs with `steadfast import`, into a node with another directory"
+    )]
+    #[cfg(target_os = "linux")]
+    RedisIsRunning(String),
+    #[error(
+        "other machines can reach this node's peer port on {0}, so a new member needs the cluster's \
+         secret. Nothing was changed. Give all nodes the same one with --cluster-secret-file or \
+         STEADFAST_CLUSTER_SECRET, or use --tls-cluster yes. `openssl rand -hex 32` makes a secret, \
+         and `steadfast cluster secret DIR` prints that of an existing cluster"
+    )]
+    OpenPeerPort(String),
+    #[error(
+        "{0} is a copy of a shard whose slots the other shards have not confirmed yet. Nothing was \
+         changed. Start this node with --adopt-copy until it serves keys, or use `steadfast recover`"
+    )]
+    UnconfirmedCopy(String),
     #[error("cannot start: {0}")]
     System(#[source] io::Error),
 }

@@ -4,7 +4,9 @@
 //! `first_start` imports the Redis files in a new node's directory, and `conflict` handles Redis
 //! files that are found on a later startup. `monitor` repeats the checks while the node runs.
 
+mod checks;
 mod conflict;
+mod console_token;
 mod error;
 mod first_start;
 mod monitor;
@@ -173,8 +175,11 @@ fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dy
         let initial_import = first_start::start_in_memory_import(&config, &rdb_directory)?;
         return run_on(None, config, credentials, rdb_directory, initial_import);
     }
+    #[cfg(target_os = "linux")]
+    checks::check_no_redis(&config)?;
     let disk = FileDisk::open(&config.dir)?;
     check_directory_format(&disk)?; // the next steps change the directory
+    checks::check_peer_port(&config, &disk)?;
     make_directory_private(config.dir.as_ref(), config.unixsocket.as_ref());
     limit_allocator(allocator, &config);
     let handle = disk.handle().map_err(StartError::System)?;
@@ -201,6 +206,8 @@ fn run_on(
     rdb_directory: RdbDirectory,
     initial_import: Option<InitialImport>,
 ) -> Result<(), Box<dyn Error>> {
+    let unconfirmed_copy =
+        disk.is_some().then(|| checks::check_copy_is_confirmed(&config)).transpose()?;
     let file_report = monitor::spawn(&config, &credentials, disk.clone(), &rdb_directory)
         .map_err(StartError::System)?;
     let disk: Arc<dyn Disk> = match disk {
@@ -225,7 +232,7 @@ fn run_on(
         shard_net: Box::new(PeerNet::new(credentials.clone(), config.bind_source_addr)),
         disk,
         clock: Arc::new(SystemClock),
-        process: Rc::new(SystemProcess::new(credentials, file_report)),
+        process: Rc::new(SystemProcess::new(credentials, file_report, unconfirmed_copy)),
         seed,
         observer: Rc::new(ApplyTracker::new(record, identity, dir.into())),
         placement: Placement::Threads,
@@ -249,7 +256,8 @@ fn start_http_server(
     let listen = async |host: &str| listen_tcp(host, port).await;
     let settings = "--metrics-port or --metrics-bind";
     let listeners = runtime.block_on(bind(config.metrics_hosts(), port, settings, listen))?;
-    let (router, monitoring, requests) = http::router(config, Arc::new(SystemClock));
+    let token = (config.console.access == ConsoleAccess::Yes).then(|| console_token::load(config));
+    let (router, monitoring, requests) = http::router(config, token, Arc::new(SystemClock));
     let credentials = (config.console.access != ConsoleAccess::No).then(|| credentials.clone());
     let serve = async move {
         spawn_http_server(listeners, router, credentials);

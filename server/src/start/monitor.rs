@@ -114,7 +114,7 @@ impl Monitor {
         });
         FileReport {
             warnings: unsafe_restart.chain(set_aside).collect(),
-            is_archived: self.disk.as_ref().is_some_and(|disk| disk.is_archived()),
+            archived_ms: self.disk.as_ref().and_then(|disk| disk.archived_ms()),
         }
     }
 

@@ -494,7 +494,7 @@ def test_other_sites_cannot_use_a_session(page, console):
         (["--console", "yes", "--protected-mode", "no"], 403, "--bind"),
         (["--console", "yes", "--bind", "*"], 403, "DENIED"),
         (["--console", "no", "--bind", "*", "--protected-mode", "no"], 404, "not found"),
-        (["--console", "yes", "--bind", "*", "--protected-mode", "no"], 200, "a-key"),
+        (["--console", "yes", "--bind", "*", "--protected-mode", "no"], 403, "needs its token"),
     ],
 )
 def test_another_machine_gets_no_more_than_from_the_redis_port(private_host, start_console, flags, status, text):
@@ -511,7 +511,30 @@ def test_a_local_proxy_does_not_bypass_protected_mode(start_console):
     for headers in ({"X-Forwarded-For": REMOTE}, {"Host": "cache.example"}):
         assert "DENIED" in request_in_session(node.http_port, "/keys", headers=headers).text
     node.client.config_set("protected-mode", "no")
-    assert request_in_session(node.http_port, "/keys", headers={"Host": "cache.example"}).status == 200
+    assert request_in_session(node.http_port, "/keys", headers={"Host": "cache.example"}).status == 403
+
+
+def test_another_machine_needs_the_token_or_a_password(private_host, start_console):
+    subprocess.run(["ip", "address", "add", REMOTE, "dev", "lo"], check=True)
+    node = start_console("--metrics-bind", "*", "--console", "yes", "--bind", "*", "--protected-mode", "no")
+    node.client.set("a-key", 1)
+    node.client.execute_command("ACL SETUSER admin on >pw ~* +@all")
+    token = re.search(r"web console: http://\S+/\?token=(\w+)", node.process.log.read_text())[1]
+    node.kill()
+    node.start().wait()
+
+    def sees_keys(path, form=None):
+        begun = request(node.http_port, path, form, {"Origin": f"http://{REMOTE}:{node.http_port}"}, REMOTE)
+        cookie = (begun.getheader("Set-Cookie") or "").split(";")[0]
+        return "a-key" in request(node.http_port, "/keys", None, {"Cookie": cookie}, REMOTE).text
+
+    assert sees_keys(f"/?token={token}")
+    assert sees_keys("/login", {"user": "admin", "password": "pw"})
+    assert sees_keys("/login", {"user": "default", "password": "", "token": token})
+    assert not sees_keys("/login", {"user": "default", "password": "any password passes AUTH"})
+    assert not any(sees_keys(f"/?token={wrong}") for wrong in ("", token[:-1], token + "0"))
+    node.client.config_set("requirepass", "pw")
+    assert not sees_keys(f"/?token={token}")
 
 
 def test_a_tls_only_node_requires_tls_and_a_client_certificate(start_console, tmp_path):

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import random
 import shutil
 import signal
@@ -12,7 +13,7 @@ import redis
 
 from harness.datasets import assert_same_data, connect, fill, read_all, run_tool
 from harness.nodes import Node
-from harness.processes import wait_for_output, wait_until
+from harness.processes import free_port, wait_for_output, wait_until
 from harness.workers import Workers
 
 
@@ -352,3 +353,14 @@ def test_export_of_a_stopped_node_has_all_its_data(node, export_to_redis):
     node.start().wait()
     wait_until("the short-lived keys have expired", lambda: not short_lived_keys(node) and not short_lived_keys(exported))
     assert_same_data(node, exported)
+
+
+@pytest.mark.parametrize("append_only", ["yes", "no"])
+def test_node_does_not_start_on_the_files_of_a_running_redis(binary, start_redis, append_only):
+    server = start_redis("--appendonly", append_only)
+    with connect(server) as client:
+        client.save()
+        directory = client.config_get("dir").popitem()[1]
+    before = sorted(os.listdir(directory))
+    assert_failed(run_tool(binary, "server", "--port", free_port(), "--dir", os.fsdecode(directory)), "a Redis server is still running")
+    assert sorted(os.listdir(directory)) == before

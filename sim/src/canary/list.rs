@@ -839,6 +839,8 @@ pub const ALL: &[CanarySpec] = &[
     moves::RECOVERED_SERVES,
     moves::RETRIES_REVERSED,
     moves::LOST_TOKENS_IGNORED,
+    moves::SNAPSHOT_LACKS_LEAD,
+    moves::COPY_SERVES,
     moves::NAME_IS_IDENTITY,
     moves::ADDRESS_UNCHECKED,
     moves::REPLACED_SERVES,

@@ -207,6 +207,22 @@ pub(super) const LOST_TOKENS_IGNORED: CanarySpec = CanarySpec::new(
 )
 .found_in("shard-recovery", 100);
 
+pub(super) const SNAPSHOT_LACKS_LEAD: CanarySpec = CanarySpec::new(
+    "snapshot-lacks-lead",
+    InjectedBug::Product(Canary::SnapshotLacksLead),
+    "snapshots omit how far a floor has raised the fencing tokens",
+    &["equal-state"],
+)
+.found_in("moves", 20);
+
+pub(super) const COPY_SERVES: CanarySpec = CanarySpec::new(
+    "shard-copy-serves",
+    InjectedBug::Product(Canary::ShardCopyServes),
+    "a copy of a shard serves keys before the other shards have confirmed its slots",
+    &["identity"],
+)
+.found_in("shard-recovery", 60);
+
 pub(super) const NAME_IS_IDENTITY: CanarySpec = CanarySpec::new(
     "name-is-identity",
     InjectedBug::Product(Canary::NameIsIdentity),

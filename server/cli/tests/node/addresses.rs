@@ -15,7 +15,9 @@ fn peer_bind_lets_a_node_start_whose_own_host_is_unusable() {
         let (dir, peer_port) = (TempDir::new(), free_port());
         let (path, port) = (dir.path().display().to_string(), free_port().to_string());
         let members = format!("1={host}:{peer_port}");
-        let flags = ["--node-id", "1", "--cluster", &members];
+        let secret = format!("{path}/secret");
+        std::fs::write(&secret, "the secret of this one cluster").expect("write file");
+        let flags = ["--node-id", "1", "--cluster", &members, "--cluster-secret-file", &secret];
         let error =
             startup_error(&[&["server", "--dir", &path, "--port", &port], &flags[..]].concat());
         assert!(error.contains(host) && error.contains("--peer-bind"), "{error}");

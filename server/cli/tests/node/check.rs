@@ -2,8 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
-use crate::harness::{Node, TempDir, copy_dir, query, steadfast};
+use crate::harness::{
+    Node, TempDir, copy_dir, free_port, query, startup_error, steadfast, wait_for,
+};
 use crate::recover::corrupt;
 
 /// Runs a tool with `path` as its last argument, and checks its exit code and its output.
@@ -35,10 +38,16 @@ fn assert_damage_is_found(target: &Path, file: &Path, expected: &str) {
     assert_tool("check", target, 0, "intact");
 }
 
+/// Checks that `check` rejects `target` without `file`, and that a node does if it is a data directory.
 fn assert_loss_is_found(target: &Path, file: &Path) {
     let bytes = fs::read(file).expect("the file exists");
     fs::remove_file(file).expect("the directory is writable");
     assert_tool("check", target, 1, "");
+    if target.join("apply-position").exists() {
+        let (dir, port) = (target.display().to_string(), free_port().to_string());
+        let error = startup_error(&["server", "--dir", &dir, "--port", &port]);
+        assert!(error.contains("--accept-loss") || error.contains("npack"), "{error}");
+    }
     fs::write(file, bytes).expect("the directory is writable");
     assert_tool("check", target, 0, "intact");
 }
@@ -130,4 +139,45 @@ fn a_host_is_not_taken_for_a_request_for_help() {
     assert_eq!(code(&["check", "missing.rdb", "-h", "redis"]), Some(2));
     assert_eq!(code(&["check", "-h"]), Some(0));
     assert_eq!(code(&["status", "-h", "redis", "--help"]), Some(0));
+}
+
+/// A copy that has listed the directory before the node began another segment is a valid backup.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: inotify")]
+fn copy_may_lack_the_segments_that_were_begun_after_its_listing() {
+    let (dir, copy) = (TempDir::new(), TempDir::new());
+    let mut node = Node::start(dir.path(), &["--segment-bytes", "64kb"]);
+    let mut client = node.client();
+    let mut fill = |keys: std::ops::Range<u32>| {
+        for key in keys {
+            assert_eq!(query(&mut client, &format!("SET {key} {}", "v".repeat(8000))), "OK");
+        }
+    };
+    fill(0..20);
+    let listed = files(dir.path(), "");
+    fill(20..40);
+    node.kill();
+    for file in listed.iter().filter(|file| file.is_file()) {
+        fs::copy(file, copy.path().join(file.file_name().expect("a name"))).expect("copy a file");
+    }
+    assert!(files(copy.path(), "log-").len() < files(dir.path(), "log-").len());
+    assert_tool("check", copy.path(), 0, "intact");
+    assert_eq!(query(&mut Node::start(copy.path(), &[]).client(), "EXISTS 0 19"), "2");
+}
+
+#[test]
+fn idle_archiver_is_no_current_backup() {
+    let (dir, archive) = (TempDir::new(), TempDir::new());
+    let node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    let now = |client: &mut _| query(client, "TIME")[1..11].parse::<u64>().expect("seconds");
+    let last_backup = || node.info("backup_last_time")?.parse::<u64>().ok().filter(|it| *it > 0);
+    let mut tool = steadfast(&["archive", "--every", "1h", "--dir"]);
+    let tool = tool.arg(dir.path()).arg("--to").arg(archive.path()).stdout(Stdio::null());
+    let mut archiver = tool.spawn().expect("the tool starts");
+    let first = wait_for("the node knows of the archive", last_backup);
+    wait_for("the node has looked again", || (now(&mut client) > first + 4).then_some(()));
+    let later = last_backup();
+    archiver.kill().and_then(|()| archiver.wait()).expect("the tool can be killed");
+    assert_eq!(later, Some(first));
 }

@@ -244,6 +244,24 @@ fn shutdowns_save_as_in_redis() {
     }
 }
 
+#[test]
+fn a_node_keeps_running_if_shutdown_save_fails() {
+    for flags in [&["--save", "", "--appendonly", "no"][..], &[]] {
+        let dir = TempDir::new();
+        let (mut node, file) = (Node::start(dir.path(), flags), dir.path().join("dump.rdb"));
+        let mut client = node.client();
+        fs::create_dir_all(file.join("in the way")).expect("create directory");
+        assert_replies(&mut client, &[("SET key marker", "OK")]);
+        assert!(client.call_error(&["SHUTDOWN", "SAVE"]).contains("Errors trying to SHUTDOWN"));
+        assert_replies(&mut client, &[("APPEND key -2", "8")]);
+        fs::remove_dir_all(&file).expect("remove directory");
+        client.send(&["SHUTDOWN", "SAVE"]).expect("the node is serving");
+        drop(client);
+        assert_eq!(node.exit_code(), Some(0));
+        assert!(contains(&file, "marker-2"), "{flags:?}");
+    }
+}
+
 /// A save that fails is reported, leaves no temporary file, and does not stop writes.
 #[test]
 fn a_failed_save_is_reported() {

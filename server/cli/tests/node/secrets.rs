@@ -294,3 +294,15 @@ fn secret_in_place_of_a_path_is_hidden() {
         assert!(error.contains("hidden") && !error.contains("SEKRET"), "{error}");
     }
 }
+
+#[test]
+fn a_new_member_needs_a_secret_for_a_peer_port_that_other_machines_can_reach() {
+    let (dir, member) = (TempDir::new(), format!("1=127.0.0.1:{}", free_port()));
+    let flags = ["--node-id", "1", "--cluster", &member, "--peer-bind", "0.0.0.0"];
+    let (path, port) = (dir.path().display().to_string(), free_port().to_string());
+    let error = startup_error(&[&["server", "--dir", &path, "--port", &port], &flags[..]].concat());
+    assert!(error.contains("--cluster-secret-file"), "{error}");
+    // A node that has served has stored a secret.
+    assert_eq!(query(&mut Node::start(dir.path(), &[]).client(), "SET key kept"), "OK");
+    assert_eq!(query(&mut Node::start(dir.path(), &flags).client(), "GET key"), "kept");
+}

@@ -305,6 +305,76 @@ fn first_shard_from_an_old_copy_yields_to_a_later_shard() {
 }
 
 #[test]
+fn old_copy_serves_no_key_while_the_other_shard_is_silent() {
+    let mut shards = Shards::start(2, 1, &[]);
+    let [a, mut b] = [0, 1].map(|shard| shards.nodes[shard].remove(0));
+    copy_node_dir(&shards, "b1", "copy");
+    check(Some(&a), "shard move 12182 --to a", 0, "");
+    assert_eq!(ask(&a, "SET foo first NX"), "OK");
+    b.kill();
+    a.pause();
+    let [dir, copy] = ["b1", "copy"].map(|name| shards.dir.path().join(name));
+    fs::remove_dir_all(&dir).and_then(|()| fs::rename(copy, &dir)).expect("replace the directory");
+    b.restart_once_with(&["--adopt-copy"]);
+    assert!(ask(&b, "SET foo second NX").starts_with("-CLUSTERDOWN this node runs from a copy"));
+    b.kill();
+    assert!(b.restart_error().contains("have not confirmed"));
+    b.restart_once_with(&["--adopt-copy"]);
+    a.signal("CONT");
+    wait_for_reply(&b, "SET foo second NX", &moved_to(&a));
+    b.kill_and_restart_with(&[]);
+    assert_eq!(ask(&b, "GET foo"), moved_to(&a));
+}
+
+#[test]
+fn copy_of_the_only_shard_serves_once_the_operator_has_confirmed_it() {
+    let mut shards = Shards::start(1, 1, &[]);
+    let mut a = shards.nodes[0].remove(0);
+    assert_eq!(ask(&a, "SET foo kept"), "OK");
+    a.kill();
+    a.restart_once_with(&["--adopt-copy"]);
+    assert!(ask(&a, "GET foo").starts_with("-CLUSTERDOWN this node runs from a copy"));
+    check(None, &replace(&[("a", &a)], " --confirm-stopped"), 0, "shard a owns slots 0-16383");
+    wait_for_reply(&a, "GET foo", "kept");
+}
+
+#[test]
+fn moved_member_of_a_shard_serves_beside_the_others() {
+    let mut shards = Shards::start(1, 3, &[]);
+    assert_eq!(query(&mut shards.client(0), "SET foo kept"), "OK");
+    let node = &mut shards.nodes[0][2];
+    node.kill();
+    node.restart_once_with(&["--adopt-copy"]);
+    wait_for_reply(node, "EXISTS foo", "1");
+}
+
+#[test]
+fn copy_from_before_the_cluster_became_a_shard_does_not_serve() {
+    let (dir, member) = (TempDir::new(), format!("1=127.0.0.1:{}", free_port()));
+    assert_eq!(ask(&Node::start(dir.path(), &[]), "SET foo old"), "OK");
+    let (path, ports) = (dir.path().display(), [free_port(), free_port()]);
+    fs::write(dir.path().join("secret"), SECRET).expect("write file");
+    let line = format!(
+        "server --dir {path} --port {} --cluster-port {} --node-id 1 --cluster {member} --shard a \
+         --shard-secret-file {path}/secret",
+        ports[0], ports[1]
+    );
+    check(None, &format!("{line} --adopt-copy"), 1, "from before its cluster became a shard");
+    check(None, &line, 1, "have not confirmed");
+}
+
+#[test]
+fn open_shard_is_not_added_to_a_deployment_with_other_users() {
+    let shards = Shards::start(1, 1, &[]);
+    let (a, b) = (&shards.nodes[0][0], start_shard(&shards, "b", "b1"));
+    assert_eq!(ask(&b, "ACL SETUSER guest on nopass ~* &* +@all"), "OK");
+    let line = format!("shard add b=127.0.0.1:{}", b.port);
+    check(Some(a), &line, 1, "the user guest of the new shard b");
+    assert_eq!(ask(&b, "ACL DELUSER guest"), "1");
+    check(Some(a), &line, 0, "has joined");
+}
+
+#[test]
 fn only_shard_serves_after_it_is_attached() {
     let shards = Shards::start(1, 1, &[]);
     assert_eq!(query(&mut shards.client(0), "SET foo kept"), "OK");

@@ -49,8 +49,8 @@ impl Cookie {
     }
 }
 
-/// Adds a [`PageRequest`] to a request that has a session. A GET never begins a session, even without
-/// a password, because any service that fetches URLs for its users could then read the data.
+/// Adds a [`PageRequest`] to a request that has a session. A GET begins a session only with the token,
+/// because any service that fetches URLs for its users could otherwise read the data.
 pub(crate) async fn require_session(
     State(console): State<Arc<Console>>,
     Extension(browser): Extension<Browser>,
@@ -58,9 +58,17 @@ pub(crate) async fn require_session(
     next: Next,
 ) -> Response {
     let (cookie, ip) = (Cookie::new(request.headers(), browser), browser.address.ip());
-    let access = NodeAccess::new(Arc::clone(&console), browser);
+    let mut access = NodeAccess::new(Arc::clone(&console), browser);
+    let link = request.uri().query().and_then(|query| query.strip_prefix("token="));
+    if let Some(token) = link.filter(|_| request.method() == Method::GET) {
+        access = access.with_token(token);
+        if access.browser.has_token && access.check_login(None).await.is_ok() {
+            return begin_session(&access, request.headers(), None, "/");
+        }
+    }
     let id = cookie.read(request.headers());
     if let Some(session) = id.and_then(|id| console.sessions.find(id, ip, Instant::now())) {
+        access.browser.has_token = session.state().has_token;
         request.extensions_mut().insert(PageRequest { access, session });
         return next.run(request).await;
     }
@@ -77,8 +85,21 @@ pub(crate) async fn require_session(
         }
         Ok(()) => start_page(StatusCode::FORBIDDEN, None),
         Err(Failure::Credentials) => Redirect::to("/login").into_response(),
+        Err(Failure::Token) => token_page(),
         Err(failure) => failure_dialog(&failure),
     }
+}
+
+/// The page for a browser that needs the token.
+fn token_page() -> Response {
+    let content = html! {
+        p.muted { (Failure::Token) " You can also " a href="/login" { "log in as an ACL user" } "." }
+        form.login method="get" action="/" {
+            label { "Token" input name="token" autocomplete="off" autofocus required; }
+            button.primary { "Open the console" }
+        }
+    };
+    dialog(StatusCode::FORBIDDEN, "Web console", &content)
 }
 
 /// The page for a browser that has no session and needs no password.
@@ -111,6 +132,7 @@ pub(crate) async fn begin_without_password(
     match access.check_login(None).await {
         Ok(()) => begin_session(&access, &headers, None, page),
         Err(Failure::Credentials) => Redirect::to("/login").into_response(),
+        Err(Failure::Token) => token_page(),
         Err(failure) => failure_dialog(&failure),
     }
 }
@@ -122,7 +144,7 @@ pub(crate) async fn show(
     Extension(browser): Extension<Browser>,
 ) -> Response {
     match NodeAccess::new(console, browser).check_login(None).await {
-        Ok(()) | Err(Failure::Credentials) => form("default", None),
+        Ok(()) | Err(Failure::Credentials | Failure::Token) => form("default", None),
         Err(failure) => failure_dialog(&failure),
     }
 }
@@ -131,16 +153,18 @@ pub(crate) async fn show(
 pub(crate) struct LoginForm {
     user: String,
     password: String,
+    #[serde(default)]
+    token: String,
 }
 
 pub(crate) async fn log_in(
     State(console): State<Arc<Console>>,
     Extension(browser): Extension<Browser>,
     headers: HeaderMap,
-    Form(LoginForm { user, password }): Form<LoginForm>,
+    Form(LoginForm { user, password, token }): Form<LoginForm>,
 ) -> Response {
     let credentials = Credentials { user, password };
-    let access = NodeAccess::new(console, browser);
+    let access = NodeAccess::new(console, browser).with_token(&token);
     if let Err(failure) = access.check_login(Some(&credentials)).await {
         return form(&credentials.user, Some(&failure));
     }
@@ -159,6 +183,7 @@ fn begin_session(
         sessions.remove(previous);
     }
     let session = sessions.create(credentials, access.browser.address.ip(), Instant::now());
+    session.state().has_token = access.browser.has_token;
     cookie.attach(&session.id, Redirect::to(page))
 }
 
@@ -196,6 +221,9 @@ fn form(user: &str, failure: Option<&Failure>) -> Response {
             label {
                 "Password"
                 input name="password" type="password" autocomplete="current-password" autofocus;
+            }
+            @if matches!(failure, Some(Failure::Token)) {
+                label { "Token" input name="token" autocomplete="off"; }
             }
             button.primary { "Log in" }
         }

@@ -7,6 +7,7 @@
 //! shard, whose log gives it a version. The leader of each other shard sees that version in a
 //! status, fetches a copy and logs it. The gateway replies once every shard reports the version.
 
+mod copy;
 pub(super) mod jobs;
 mod moves;
 pub(super) mod redirects;
@@ -89,6 +90,10 @@ pub(crate) fn spawn(tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop, links
     tasks.spawn_local(node.clone().follow_other_shards());
     tasks.spawn_local(node.clone().follow_layouts());
     tasks.spawn_local(node.clone().move_slots());
+    if event_loop.borrow().config().adopt_copy && !is_injected(Canary::ShardCopyServes) {
+        event_loop.borrow_mut().front.lifecycle.set_unconfirmed_copy(true);
+        tasks.spawn_local(node.clone().confirm_slots_of_copy());
+    }
     tasks.spawn_local(node.run_jobs(pending));
 }
 

@@ -310,7 +310,7 @@ impl ShardNode {
         is_new
     }
 
-    async fn fetch_layout(&self, shard: usize) -> Option<Layout> {
+    pub(super) async fn fetch_layout(&self, shard: usize) -> Option<Layout> {
         let response = timeout(FETCH_TIMEOUT, self.links.request(shard, Request::Layout(())));
         Layout::decode(&response.await.ok()?.ok()?.bytes)
     }

@@ -6,11 +6,11 @@ use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::entry::OnceId;
 use steadfast_core::shard::{CROSS_SLOT, NO_SLOTS, merge_slots};
-use steadfast_core::spec::{Flags, flags};
+use steadfast_core::spec::{Flags, Keys, flags};
 
 use super::redirects::{check_slot, ignores_move};
 use crate::client::transaction::QueuedCalls;
-use crate::commands::ResolvedCommand;
+use crate::commands::{LocalHandler, ResolvedCommand};
 use crate::event_loop::request::{CallState, Request};
 use crate::frontend::Frontend;
 use crate::info::NodeView;
@@ -21,6 +21,10 @@ const DEFINITION_NOT_ALLOWED: ReplyError = ReplyError::from_static(
 );
 const SHARD_REMOVED: ReplyError = ReplyError::from_static(
     "CLUSTERDOWN this shard has been removed; the command was not applied. Connect to another shard",
+);
+const UNCONFIRMED_COPY: ReplyError = ReplyError::from_static(
+    "CLUSTERDOWN this node runs from a copy, and serves once every other shard has confirmed its \
+     slots; the command was not applied. See `steadfast status`",
 );
 const SETTLE_WITHOUT_KEY: ReplyError = ReplyError::from_static(
     "ERR with shards, ONCE without a command needs KEY and a key of the request, or the session id \
@@ -39,6 +43,9 @@ pub(in crate::event_loop) fn admit(
     call: &CallState,
     request: &Request<'_>,
 ) -> Result<(), ReplyError> {
+    if node.front.lifecycle.is_unconfirmed_copy() && needs_slots(request) {
+        return Err(UNCONFIRMED_COPY);
+    }
     if let ResolvedCommand::Core(spec) = request.command
         && !spec.flags.intersects(NEEDS_DEPLOYMENT)
         && node.replica.machine().serves_only_key(&spec.keys, request.argv)
@@ -46,6 +53,21 @@ pub(in crate::event_loop) fn admit(
         return Ok(());
     }
     admit_other_command(node, call, request)
+}
+
+/// Returns whether a request needs a shard that knows its slots. A script can use keys that it does not name.
+#[cold]
+fn needs_slots(request: &Request<'_>) -> bool {
+    let may_use_any_key = match request.command {
+        ResolvedCommand::Core(spec) => matches!(spec.keys, Keys::Counted { .. }),
+        ResolvedCommand::Local(spec) => {
+            matches!(spec.handler, LocalHandler::Dump | LocalHandler::Once)
+        }
+    };
+    may_use_any_key
+        || request.is_recorded
+        || request.flags().intersects(NEEDS_DEPLOYMENT)
+        || request.command.slot(request.argv) != Ok(None)
 }
 
 #[inline(never)]

@@ -79,12 +79,25 @@ pub struct RdbSaves {
     loaded_keys: (u64, u64),
     /// The option given to SHUTDOWN, if any: true for SAVE, false for NOSAVE.
     shutdown_option: Option<bool>,
+    before_shutdown: SaveBeforeShutdown,
+    failed_shutdowns: u64,
     has_handled_shutdown: bool,
     /// When the final save is given up, if it is optional.
     final_save_deadline: Option<Duration>,
     /// Set if the final save failed on a node without persistence. [`Self::advance`] then stops the
     /// node with this error.
     data_loss: Option<FailedSave>,
+}
+
+/// The progress of `SHUTDOWN SAVE`. It saves while the node still serves, because a shutdown that has
+/// closed the connections cannot be taken back.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum SaveBeforeShutdown {
+    #[default]
+    None,
+    Due,
+    Running,
+    Saved,
 }
 
 #[derive(Debug)]
@@ -163,6 +176,20 @@ impl RdbSaves {
     /// Records the option of SHUTDOWN: true for SAVE, false for NOSAVE.
     pub(crate) const fn set_shutdown_option(&mut self, saves: Option<bool>) {
         self.shutdown_option = saves;
+    }
+
+    /// Implements `SHUTDOWN SAVE`. Returns [`Self::failed_shutdowns`].
+    pub(crate) fn request_before_shutdown(&mut self) -> u64 {
+        if self.before_shutdown == SaveBeforeShutdown::None {
+            tracing::info!("shutdown requested by a client: saving the RDB file first");
+            self.before_shutdown = SaveBeforeShutdown::Due;
+        }
+        self.failed_shutdowns
+    }
+
+    /// Returns how often the node has kept running because `SHUTDOWN SAVE` could not save.
+    pub(crate) const fn failed_shutdowns(&self) -> u64 {
+        self.failed_shutdowns
     }
 
     /// Implements CONFIG RESETSTAT.
@@ -291,6 +318,10 @@ impl RdbSaves {
         let ended = |saves: &Self| saves.started_count - u64::from(saves.current.is_some());
         let before = ended(self);
         self.step(replica, front, now);
+        if self.before_shutdown == SaveBeforeShutdown::Saved && !front.lifecycle.is_stopping() {
+            front.lifecycle.request_shutdown();
+            front.env.request_flush();
+        }
         if let Some(error) = self.data_loss.take() {
             replica.stop(front, Err(FatalError::FinalSave(error.into())));
         }
@@ -300,7 +331,10 @@ impl RdbSaves {
     fn step(&mut self, replica: &mut Replica, front: &mut Frontend, now: Duration) {
         let Some(save) = &self.current else {
             let rules = front.env.config().persistence.save_rules();
-            if Self::can_save(replica, front)
+            if self.before_shutdown == SaveBeforeShutdown::Due && !front.lifecycle.is_closing() {
+                self.before_shutdown = SaveBeforeShutdown::Running;
+                self.begin_automatic_save(front, SaveCause::Shutdown);
+            } else if Self::can_save(replica, front)
                 && !front.lifecycle.is_closing()
                 && let Some(cause) = self.take_cause(rules, &replica.machine, now)
             {
@@ -482,8 +516,19 @@ impl RdbSaves {
         if has_queued_save {
             self.begin_requested_save(replica, front);
         }
-        if save.cause == SaveCause::Shutdown && front.env.config().persistence.is_off() {
-            self.data_loss = error;
+        if save.cause != SaveCause::Shutdown {
+            return;
+        }
+        if self.has_handled_shutdown {
+            self.data_loss = error.filter(|_| front.env.config().persistence.is_off());
+        } else if error.is_none() {
+            self.before_shutdown = SaveBeforeShutdown::Saved;
+        } else {
+            tracing::warn!(
+                "this node keeps running. To stop without the file, use SHUTDOWN NOSAVE"
+            );
+            self.before_shutdown = SaveBeforeShutdown::None;
+            self.failed_shutdowns += 1;
         }
     }
 
@@ -522,7 +567,12 @@ impl RdbSaves {
             StopCause::ShutdownNosave => Some(false),
             signal => persistence.saves_on_signal(signal == StopCause::Interrupt),
         });
-        if !option.unwrap_or_else(|| !persistence.save_rules().is_empty())
+        let is_saved = self.before_shutdown == SaveBeforeShutdown::Saved
+            && self.unsaved_changes(&replica.machine) == 0;
+        let is_requested = self.before_shutdown != SaveBeforeShutdown::None;
+        let option = option.or(is_requested.then_some(true));
+        if is_saved
+            || !option.unwrap_or_else(|| !persistence.save_rules().is_empty())
             || !Self::can_save(replica, front)
         {
             return false;

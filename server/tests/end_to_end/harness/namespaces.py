@@ -118,7 +118,7 @@ class NamespaceCluster:
 
     def start(self, host):
         """Starts the node on a host. Does not wait for it."""
-        self.processes[host] = self._launcher.start(self._argv[host])
+        self.processes[host] = self._launcher.start(self._argv[host], env=os.environ | {"STEADFAST_CLUSTER_SECRET": "the secret of this test"})
 
     def wait(self, host):
         """Waits until the node on a host replies to PING."""

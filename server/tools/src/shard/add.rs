@@ -28,6 +28,7 @@ pub(super) fn run(
     if first.report().shards.len() + unlisted.count() > SHARDS_MAX {
         return Err(ShardError::TooManyShards);
     }
+    added.iter_mut().try_for_each(|shard| check_users(first, shard))?;
     for shard in &mut added {
         copy_functions(first, shard)?;
         let ShardsReply { name, cluster_id, encoded_nodes, .. } = &**shard.report();
@@ -55,6 +56,23 @@ fn check(report: &ShardReport, layout: &Layout) -> Result<(), ShardError> {
         None if report.layout.deployment_id().is_some() => Err(ShardError::OtherDeployment(name)),
         _ => Ok(()),
     }
+}
+
+/// Checks that a new group admits nobody whom the deployment does not. It gets the deployment's users
+/// only after it has joined, and its open connections stay logged in.
+pub(super) fn check_users(
+    member: &mut ShardClient,
+    new: &mut ShardClient,
+) -> Result<(), ShardError> {
+    if !new.report().shards.is_empty() {
+        return Ok(());
+    }
+    let (known, users) = (member.call(&["ACL", "LIST"])?, new.call(&["ACL", "LIST"])?);
+    let mut unknown = users.list().iter().filter(|user| !known.list().contains(user));
+    let Some(line) = unknown.next().and_then(|user| user.text()) else { return Ok(()) };
+    let user =
+        line.split(|byte| *byte == b' ').nth(1).unwrap_or_default().escape_ascii().to_string();
+    Err(ShardError::OtherUser { name: new.name().to_owned(), user })
 }
 
 /// Slots move only between shards with the same function libraries.

@@ -85,6 +85,12 @@ pub(crate) enum ShardError {
     )]
     OtherDefinitions { name: String, first: String },
     #[error(
+        "the user {user} of the new shard {name} has other passwords or rules than in the deployment, \
+         so the shard could be open while it joins. Nothing was changed. Start it with the \
+         deployment's password or ACL file, or compare ACL LIST and use ACL SETUSER"
+    )]
+    OtherUser { name: String, user: String },
+    #[error(
         "shard {0} was founded without --shard, so it must begin a deployment on its own. Nothing \
          was changed. Run `steadfast shard create` with only this shard, and add new shards afterwards"
     )]

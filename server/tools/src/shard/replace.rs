@@ -11,7 +11,7 @@ use steadfast_replication::ports::Clock;
 use steadfast_server::os::SystemClock;
 use steadfast_status::ListedShard;
 
-use super::add::copy_functions;
+use super::add::{check_users, copy_functions};
 use super::create::{NewShard, connect_all, wait_until_ready};
 use super::deployment::ShardClient;
 use super::error::ShardError;
@@ -73,6 +73,9 @@ pub(super) fn run(
         }
     }
     let mut others: Vec<_> = others.into_iter().map(|it| ShardClient::new(it, timeout)).collect();
+    if let Some(other) = others.first_mut() {
+        groups.iter_mut().try_for_each(|group| check_users(other, group))?;
+    }
     for group in &mut groups {
         if let Some(other) = others.first_mut().filter(|_| group.report().shards.is_empty()) {
             copy_functions(other, group)?;

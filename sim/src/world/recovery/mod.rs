@@ -6,12 +6,13 @@
 //! * `one-owner` holds throughout, and in the end every slot is served.
 //! * `fence`: a shard serves only with a revision above all that it, or a lost owner of its slots, has used.
 //! * `conservation`: no document is lost, unless its shard has forgotten the write or the move.
-//! * `identity`: see `identity.rs`. In addition, an old group that can reach another shard stops serving.
+//! * `identity`: see `identity.rs`. In addition, an old group that can reach another shard stops serving,
+//!   and a copy serves no key.
 
 mod groups;
 mod identity;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use crate::base::{Violation, panics};
 use crate::check::observer::{LogRecord, Observations};
 use crate::check::shard::{Documents, ShardObserver, check_moves_ended};
 use crate::client::Recorder;
-use crate::history::value::Value;
+use crate::history::value::{Value, argv};
 use crate::plan::{ClockPlan, Copies, PlannedRecovery, Remedy};
 use crate::ports::clock::EPOCH_MS;
 use crate::ports::disk::{RestoreMode, SharedDiskImage};
@@ -119,6 +120,8 @@ struct Progress {
     drill_search: RefCell<Option<Value>>,
     /// The hosts that `identity` asks, and those that they must not name.
     checked_hosts: RefCell<(Vec<u64>, Vec<u64>)>,
+    /// A host with a copy that has just answered a read.
+    serving_copy: Cell<Option<u64>>,
     violations: RefCell<Vec<Violation>>,
 }
 
@@ -267,6 +270,7 @@ impl SecondWorld<'_> {
         let given_up: Vec<usize> = lost.map(|(shard, _)| *shard).collect();
         let progress = Rc::clone(&self.progress);
         self.world.sim.client(CLIENTS, async move {
+            copies.iter().for_each(|id| drop(spawn_local(keep_reading(*id, Rc::clone(&progress)))));
             let copies = [&copies[..], &drill].concat();
             copies.iter().chain(&old).for_each(|id| drop(spawn_local(keep_changing_users(*id))));
             progress.checked_hosts.replace((members, copies));
@@ -352,6 +356,7 @@ impl SecondWorld<'_> {
         }
         let reply = self.progress.search.take();
         found.extend(self.progress.violations.take());
+        found.extend(self.progress.serving_copy.take().and_then(|id| self.check_serving_copy(id)));
         found.extend(reply.as_ref().and_then(|reply| check_search(&self.shards, reply)));
         if found.is_empty() { Ok(reply.is_some()) } else { Err(found) }
     }
@@ -368,6 +373,14 @@ impl SecondWorld<'_> {
 
     fn layout_of(&self, group: usize) -> Option<Layout> {
         self.world.recorder.observations[group].borrow().shard.as_ref()?.layout().cloned()
+    }
+
+    /// Checks a copy that has answered a read. No other shard accepts it, so none can have confirmed it.
+    fn check_serving_copy(&self, id: u64) -> Option<Violation> {
+        let layout = self.layout_of(self.world.recorder.layout.shard_of(id))?;
+        let shard = layout.others().next().filter(|_| layout.is_serving())?;
+        let text = format!("the copy on n{id} serves, although shard {shard} may have its slots");
+        Some(Violation::new("identity", text))
     }
 
     /// Checks that an old group has stopped serving, if it knows the address of a remaining shard.
@@ -412,6 +425,15 @@ async fn run_drill(hosts: Vec<u64>, progress: Rc<Progress>) {
     replace(&hosts, &[]).await;
     while !hosts.is_empty() && progress.drill_search.borrow().is_none() {
         progress.drill_search.replace(search(hosts[0]).await);
+        sleep(QUERY_INTERVAL).await;
+    }
+}
+
+async fn keep_reading(copy: u64, progress: Rc<Progress>) {
+    for key in [b"a", b"b", b"c", b"d"].into_iter().cycle() {
+        if query(copy, &argv([b"EXISTS", key])).await.is_some_and(|reply| !reply.is_error("")) {
+            progress.serving_copy.set(Some(copy));
+        }
         sleep(QUERY_INTERVAL).await;
     }
 }

@@ -167,7 +167,9 @@ impl Archiver<'_> {
                 Ok(updated) => {
                     archive = Some(updated);
                     self.schedule.record_success(started_ms);
-                    self.source.set_archived(!target.has_lost_files());
+                    if !target.has_lost_files() {
+                        self.source.announce_archived(started_ms);
+                    }
                     self.is_last_update = !self.schedule.wait();
                 }
                 Err(error) if matches!(error.downcast_ref(), Some(ArchiveError::OtherNode)) => {
@@ -184,7 +186,6 @@ impl Archiver<'_> {
             return Err(error);
         }
         self.schedule.record_failure(&error);
-        self.source.set_archived(false);
         self.is_last_update = !self.schedule.wait();
         // The directory may have been deleted and created again.
         if error.is::<HistoryError>()
