@@ -56,6 +56,19 @@ if errorlevel 1 (
   exit /b 1
 )
 
+rem The cluster has its own volumes, so it would grant the locks and forget the jobs of the single node.
+set NODES=redis
+if /i not "%ENABLED%"=="cluster" goto image
+set NODES=redis-1 redis-2 redis-3
+if not "%~1"=="run-local" goto image
+docker volume inspect ai-launchpad_redis_data >nul 2>&1 || goto image
+docker volume inspect ai-launchpad_redis_data_1 >nul 2>&1 && goto image
+docker volume inspect ai-launchpad_redis_data_2 >nul 2>&1 && goto image
+echo The cluster would start empty, while the volume ai-launchpad_redis_data has the single node's data. Nothing was started.
+echo Move the data as in "Grow to three nodes" in docs/runbook.md, or delete it with 'docker volume rm ai-launchpad_redis_data'.
+exit /b 1
+
+:image
 rem Give the prebuilt image the name that the Compose files use.
 if not defined STARTS goto compose
 if not defined IMAGE goto compose
@@ -74,4 +87,16 @@ if "%~1"=="build-local" exit /b 0
 
 :compose
 %COMPOSE% %TASK% %2 %3 %4 %5
-exit /b %ERRORLEVEL%
+if errorlevel 1 exit /b %ERRORLEVEL%
+if "%~1"=="run-local" for %%n in (%NODES%) do call :link %%n
+exit /b 0
+
+rem Prints a link to the console of a node that publishes one. The node writes its token just after it has started.
+:link
+set PORT=0
+set TOKEN=
+for /f "tokens=2 delims=:" %%p in ('%COMPOSE% port %1 9121 2^>nul') do set PORT=%%p
+if "%PORT%"=="0" exit /b 0
+for /f %%t in ('%COMPOSE% exec -T %1 timeout 5 sh -c "until cat /data/console-token; do sleep 0.2; done" 2^>nul') do set TOKEN=%%t
+if defined TOKEN echo Web console of %1: http://127.0.0.1:%PORT%/?token=%TOKEN%
+exit /b 0

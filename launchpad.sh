@@ -20,14 +20,35 @@ tag_image() {
   echo "Tagged $image as steadfast."
 }
 
+has_volume() { docker volume inspect "ai-launchpad_$1" >/dev/null 2>&1; }
+
+# The cluster has its own volumes, so it would grant the locks and forget the jobs of the single node.
+check_data_has_moved() {
+  if has_volume redis_data && ! has_volume redis_data_1 && ! has_volume redis_data_2; then
+    echo "The cluster would start empty, while the volume ai-launchpad_redis_data has the single node's data. Nothing was started." \
+      "Move the data as in \"Grow to three nodes\" in docs/runbook.md, or delete it with 'docker volume rm ai-launchpad_redis_data'." >&2
+    exit 1
+  fi
+}
+
+# Prints a link to the console of each node that publishes one. A node writes its token just after it has started.
+print_links() {
+  for node in $nodes; do
+    address=$(compose port "$node" 9121 2>/dev/null | tail -n 1)
+    case $address in *:[1-9]*) ;; *) continue ;; esac
+    token=$(compose exec -T "$node" timeout 5 sh -c 'until cat /data/console-token; do sleep 0.2; done' 2>/dev/null </dev/null) || continue
+    echo "Web console of $node: http://127.0.0.1:${address##*:}/?token=$token"
+  done
+}
+
 task=${1-}
 case $task in
   build-local | run-local)
     image=$(setting STEADFAST_IMAGE)
     enabled=$(setting ENABLE_REDIS | tr '[:upper:]' '[:lower:]')
     case $enabled in
-      true | yes | on | 1) COMPOSE_FILE=docker-compose.redis.yml ;;
-      cluster) COMPOSE_FILE=docker-compose.cluster.yml ;;
+      true | yes | on | 1) COMPOSE_FILE=docker-compose.redis.yml nodes=redis ;;
+      cluster) COMPOSE_FILE=docker-compose.cluster.yml nodes='redis-1 redis-2 redis-3' ;;
       false | no | off | 0 | '')
         echo "services.config enables no service. Set ENABLE_REDIS=true to start Redis."
         exit
@@ -57,8 +78,10 @@ fi
 case $task in
   build-local) if [ -n "$image" ]; then tag_image; else compose build "$@"; fi ;;
   run-local)
+    if [ "$enabled" = cluster ]; then check_data_has_moved; fi
     if [ -n "$image" ] && ! docker image inspect steadfast >/dev/null 2>&1; then tag_image; fi
     compose up --detach "$@"
+    print_links
     ;;
   status) compose ps "$@" ;;
   logs) compose logs "$@" ;;

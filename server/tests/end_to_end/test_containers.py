@@ -172,17 +172,23 @@ def test_documented_connection_and_troubleshooting_commands():
     assert "one durable node" in shell("./launchpad.sh logs redis")
 
 
-def console_page(port):
-    url, browser = f"http://127.0.0.1:{port}", urllib.request.build_opener(urllib.request.HTTPCookieProcessor)
-    with browser.open(urllib.request.Request(f"{url}/session", b"", {"Origin": url})) as response:
+def console_links():
+    return re.findall(r"http://\S+", shell("./launchpad.sh run-local"))
+
+
+def console_page(url):
+    with urllib.request.build_opener(urllib.request.HTTPCookieProcessor).open(url) as response:
         return response.read().decode()
 
 
-def test_published_console_follows_the_password():
+def test_published_console_needs_the_link_or_the_password():
     run_local()
-    assert "Healthy" in console_page(9121)
+    (link,) = console_links()
+    assert "Healthy" in console_page(link)
+    with pytest.raises(urllib.error.HTTPError, match="403"):
+        console_page(urllib.request.Request("http://127.0.0.1:9121/session", b"", {"Origin": "http://127.0.0.1:9121"}))
     redis_cli("config set requirepass secret")
-    assert 'type="password"' in console_page(9121)
+    assert 'type="password"' in console_page(link)
 
 
 def test_container_runs_as_redis_user_with_memory_limit():
@@ -374,13 +380,13 @@ class Incrementer:
 
 def test_rolling_upgrade_of_three_nodes_loses_no_write():
     set_enable_redis("cluster")
-    shell("./launchpad.sh run-local")
+    links = console_links()
     containers = shell("docker ps --format '{{.Names}}'").split()
     assert len(containers) == 3
     for container in containers:
         wait_until_healthy(container)
     for node in (1, 2, 3):
-        assert f'Node {node}<small class="muted"> this node' in console_page(9120 + node)
+        assert f'Node {node}<small class="muted"> this node' in console_page(links[node - 1])
         assert f"raft_node_id:{node}" in shell(f"redis-cli -h localhost -p {6378 + node} info raft")
 
     def addresses():

@@ -77,6 +77,20 @@ fn services_config_is_parsed_leniently() {
 }
 
 #[test]
+fn cluster_does_not_start_empty_beside_the_data_of_the_single_node() {
+    let project = Project::new("volumes", Some("docker"));
+    for (volumes, starts) in [("data", false), ("data data_2", true), ("", true)] {
+        let has_volume = format!(
+            "[ $1 = volume ] || {{ echo \"$*\"; exit; }}\nfor it in {volumes}; do [ $3 != ai-launchpad_redis_$it ] || exit 0; done; exit 1"
+        );
+        fs::write(project.0.join("bin/docker"), format!("#!/bin/sh\n{has_volume}")).expect("write");
+        let (success, output) = project.run("ENABLE_REDIS=cluster");
+        assert_eq!((success, output.contains("up --detach")), (starts, starts), "{output}");
+        assert_eq!(output.contains("Grow to three nodes"), !starts, "{output}");
+    }
+}
+
+#[test]
 fn compose_v1_works_and_missing_compose_is_reported() {
     let (success, output) =
         Project::new("compose-1", Some("docker-compose")).run("ENABLE_REDIS=true");
