@@ -154,10 +154,10 @@ pub trait Disk: Send + Sync + 'static {
     fn external_read_duration(&self) -> Option<Duration> {
         None
     }
-    /// Like `external_read_duration`, but only for the readers that have begun since the first call.
-    /// That leaves out the node's own reads at startup.
-    fn external_listing_age(&self) -> Option<Duration> {
-        self.external_read_duration()
+    /// Returns whether another process may be making a copy that is yet to read the file `end-of-log`.
+    /// Only copies that begin after the first call count, which leaves out the reads at startup.
+    fn copying(&self) -> Copying {
+        Copying::Unknown
     }
     /// Returns 128 bits of system entropy, for the storage id, the cluster secret and nonces.
     /// Returns `None` if all randomness must come from the seed, as in a simulation.
@@ -166,6 +166,17 @@ pub trait Disk: Send + Sync + 'static {
     }
     /// Returns the file's path for error messages.
     fn describe(&self, name: &str) -> String;
+}
+
+/// The result of [`Disk::copying`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Copying {
+    /// The system cannot tell.
+    Unknown,
+    /// No copy is being made.
+    No,
+    /// The oldest copy began at most this long ago.
+    For(Duration),
 }
 
 /// An open file with positional reads and writes. A write is durable once a `sync` that began after

@@ -67,7 +67,7 @@ pub(crate) enum FatalError {
     #[error("cannot listen for other shards on {host}:{port}: {source}. Check --cluster-port")]
     ShardPort { host: String, port: u16, source: std::io::Error },
     #[error(
-        "this node's data belongs to shard {0}. Nothing was changed. Start the node with --shard \
+        "this node's data belongs to shard {0}. No data was changed. Start the node with --shard \
          {0}, or give it another data directory."
     )]
     OtherShard(String),
@@ -111,7 +111,7 @@ pub(crate) struct Lifecycle {
     has_started: bool,
     /// The client that imports Redis's files. No other client is served until it has finished.
     importer: Option<u64>,
-    /// Set on a shard with `--adopt-copy`, until the other shards have confirmed its slots.
+    /// Set on a shard that runs from a copy, until the other shards have confirmed its slots.
     is_unconfirmed_copy: bool,
     shutdown: Shutdown,
     /// When the shutdown took its first step.

@@ -55,9 +55,6 @@ pub trait Process {
     /// than once.
     fn report_ready(&self) {}
 
-    /// Records that the next start needs no `--adopt-copy`.
-    fn record_confirmed_copy(&self) {}
-
     /// Fills `bytes` with cryptographically secure random data.
     ///
     /// # Errors

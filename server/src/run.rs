@@ -108,6 +108,8 @@ pub async fn run<N: Listeners>(
     let (cancellations, hold) = opened.plan_replay(observer.opened(origin.incarnation));
     let skipped = SkippedRequests::new(cancellations, hold);
     let digests = opened.expected_digests();
+    // The flag also covers the copies that a node cannot recognize, such as snapshots of a volume.
+    let is_copy = opened.is_unconfirmed_copy() || config.adopt_copy;
     let status = Arc::new(Status::default());
     observer.driver_starting(&status);
     let (request_sender, request_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
@@ -133,7 +135,7 @@ pub async fn run<N: Listeners>(
         tasks.spawn_local(import.serve(Rc::clone(&event_loop)));
     }
     if let Some(links) = links {
-        shard::spawn(&mut tasks, &event_loop, links);
+        shard::spawn(&mut tasks, &event_loop, links, is_copy);
     }
     tasks::spawn(&mut tasks, &event_loop, event_receiver);
     listeners::spawn(&mut tasks, &event_loop, &net, bound_listeners);

@@ -43,6 +43,8 @@ pub enum DriverRequest {
         /// The encoded op.
         op: Bytes,
     },
+    /// Records that the state of this directory may be served, although it was copied.
+    ConfirmCopy,
     /// Requests a read index for all reads that started before this message. At most one request is
     /// in flight. `round` is never reused, even for a retry. It is independent of the Raft read
     /// contexts, which the driver generates.

@@ -288,6 +288,14 @@ impl RunningDriver {
         self.log.submit(LogRequest::SaveMeta { meta: self.meta.clone(), must_sync })
     }
 
+    pub(super) fn confirm_copy(&mut self) -> Result<(), FatalError> {
+        if std::mem::take(&mut self.meta.is_unconfirmed_copy) {
+            self.save_meta(false)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Schedules a retry of an optional metadata save that failed because the disk was full. A
     /// rejoin relies on the metadata, so the stored copy must not stay stale for long.
     pub(super) fn meta_save_deferred(&mut self) {

@@ -488,6 +488,7 @@ impl RunningDriver {
                 self.trim_history()?;
                 self.step(Input::SnapshotStarted { index });
             }
+            DriverRequest::ConfirmCopy => self.confirm_copy()?,
             DriverRequest::Save => self.step(Input::SnapshotRequested),
             DriverRequest::ReadSnapshot => {
                 self.log.submit(LogRequest::LoadSnapshot { to: self.meta.node_id })?;

@@ -367,6 +367,11 @@ impl RecoveredNode {
         self.meta.incarnation
     }
 
+    /// Returns whether the directory is a copy for which no run has sent `DriverRequest::ConfirmCopy`.
+    pub const fn is_unconfirmed_copy(&self) -> bool {
+        self.meta.is_unconfirmed_copy
+    }
+
     /// The node's id.
     pub fn node_id(&self) -> u64 {
         self.meta.node_id

@@ -47,7 +47,8 @@ pub enum StoreError {
          copy lacks the node's later votes and acknowledgements, so voting from it could lose \
          acknowledged writes. Nothing was changed. If the node was stopped when the copy was made \
          and has not run since (a move to another disk), or if you are restoring all nodes from \
-         copies together, start the node once with --adopt-copy. Otherwise restore the most \
+         copies together and accept the loss of all later writes, start the node once with \
+         --adopt-copy. Otherwise restore the most \
          recent directory, or replace this node with a new one that has an empty directory \
          (steadfast cluster replace)."
     )]
@@ -149,7 +150,7 @@ fn describe_io_error(
         write!(
             f,
             "the disk of the data directory is full: {operation}: {source}. No acknowledged \
-             writes were lost. Free some space (one megabyte is enough to start and serve \
+             writes were lost. Free some space or inodes (one megabyte is enough to start and serve \
              reads; writes need more). Do not delete files from the data \
              directory. Files whose names begin with `damaged-`, if any, may be moved to another \
              disk."

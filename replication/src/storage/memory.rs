@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::config::LogConfig;
 use super::error::StoreError;
-use crate::ports::{Disk, File, LocalBoxFuture};
+use crate::ports::{Copying, Disk, File, LocalBoxFuture};
 use crate::storage::format::meta::NodeMeta;
 use crate::storage::recovery::open::{Recovered, open};
 use crate::types::{HardState, LogEntry};
@@ -325,6 +325,10 @@ impl Disk for MemoryDisk {
 
     fn external_read_duration(&self) -> Option<Duration> {
         self.lock().read_since.map(|since| since.elapsed())
+    }
+
+    fn copying(&self) -> Copying {
+        self.external_read_duration().map_or(Copying::No, Copying::For)
     }
 
     fn random_id(&self) -> Option<u128> {

@@ -35,8 +35,8 @@ pub(crate) enum Failure {
     #[error("The node does not accept this user name and password, or the user is disabled.")]
     Credentials,
     #[error(
-        "This user has no password, so the console needs its token. It is in the node's log after \
-         \"web console\", and in the link that launchpad prints."
+        "This user has no password, so the console needs its token, which was missing or wrong. It is \
+         in the node's log, in its file console-token, and in the link that launchpad prints."
     )]
     Token,
     #[error("The reply is too large for the console. Read it with a Redis client.")]

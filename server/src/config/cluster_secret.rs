@@ -28,7 +28,7 @@ const ADVISED_BYTES_MIN: usize = 16;
 pub(super) const ADVICE: &str = "generate a strong secret with `openssl rand -hex 32`";
 /// The SHA-256 of a secret is the same key as the secret itself.
 const COMMENT_ADVICE: &str = "A line that begins with `#` is a comment. If it is meant as a secret, replace it with the 64 digits \
-     that `printf %s 'SECRET' | sha256sum` prints, which are the same secret";
+     that `printf %s 'SECRET' | sha256sum | cut -c1-64` prints, which are the same secret";
 
 /// Reads the secret from the file `path`, or from the environment if `path` is empty. Adds a
 /// warning to `notes` if the secret is weak, or if a comment looks like a secret.

@@ -63,7 +63,7 @@ impl EventLoop {
             }
             LocalHandler::Await(parse) => self.defer(client, call, parse(argv)),
             LocalHandler::Shutdown(_) if requires_save(argv) => {
-                let failures = self.rdb_saves.request_before_shutdown();
+                let failures = self.rdb_saves.request_before_shutdown(&mut self.front);
                 self.defer(client, call, Ok(DeferredCommand::Shutdown { failures }));
             }
             LocalHandler::Logged(logged) => match self.rewrite_for_log(logged, argv) {

@@ -11,7 +11,7 @@ use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::shard::{SlotSet, revision_at};
 use steadfast_core::state::load::LoadRoom;
-use steadfast_replication::ports::{Clock, LocalBoxFuture, Stream};
+use steadfast_replication::ports::{LocalBoxFuture, Stream};
 use tokio::time::{Instant, sleep};
 
 use super::ImportError;
@@ -28,7 +28,6 @@ use super::status::TargetStatus;
 use super::target::{Target, handle_error};
 use crate::commands::{find, is_known};
 use crate::errors::{NO_LOCAL_DISK, NO_PASSWORD_CONFIGURED};
-use crate::os::SystemClock;
 use crate::redis_format::{RdbEntry, RdbItem, convert_payload};
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -413,6 +412,17 @@ impl Copier {
         Ok(())
     }
 
+    /// Skips the fencing tokens that the source can have granted until now.
+    async fn apply_token_lead(&mut self, lead: u64) -> Result<(), ImportError> {
+        let Reply::Array(time) = self.query_ok(&[b"TIME"]).await? else { return Ok(()) };
+        let part = |at: usize| match time.get(at) {
+            Some(Reply::Bulk(digits)) => parse_int(digits).map_or(0, i64::unsigned_abs),
+            _ => 0,
+        };
+        let token = revision_at(UnixMillis(part(0) * 1000 + part(1) / 1000)).saturating_add(lead);
+        self.send(&[b"FENCEFLOOR", token.to_string().as_bytes()]).await
+    }
+
     fn beyond_databases(&self, description: &str) -> String {
         let last = self.status.databases() - 1;
         format!("{description} beyond database {last} (raise the setting `databases`)")
@@ -546,10 +556,7 @@ impl Copier {
             }
             RdbItem::Setting(_) | RdbItem::User(_) if self.options.skips_definitions => {}
             RdbItem::FencingToken(token) => self.send(&[b"FENCEFLOOR", &token]).await?,
-            RdbItem::FencingLead(lead) => {
-                let token = revision_at(UnixMillis(SystemClock.wall_ms())).saturating_add(lead);
-                self.send(&[b"FENCEFLOOR", token.to_string().as_bytes()]).await?;
-            }
+            RdbItem::FencingLead(lead) => self.apply_token_lead(lead).await?,
             RdbItem::DataLimit(bytes) => self.apply_data_limit(bytes).await?,
             RdbItem::UnfinishedIndex => {
                 self.stats.has_unfinished_index = true;

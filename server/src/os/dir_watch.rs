@@ -18,7 +18,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
-use steadfast_replication::ports::Clock;
+use steadfast_replication::ports::{Clock, Copying};
 
 use super::SystemClock;
 use super::disk::LOCK_FILE;
@@ -45,7 +45,7 @@ struct WatchState {
     polled_at: Duration,
     /// Whether another process has the lock file open.
     is_archiving: bool,
-    /// When [`DirWatcher::listing_age`] was first called.
+    /// When [`DirWatcher::copying`] was first called.
     counts_from: Option<Duration>,
 }
 
@@ -56,6 +56,19 @@ struct DirReader {
     started: Duration,
     /// When the reader expires; `None` while it has the directory open.
     until: Option<Duration>,
+    progress: Progress,
+}
+
+/// How far a reader has come with a copy. Events name no process, so a doubt keeps a reader copying.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Progress {
+    /// It has opened the directory since the last call of [`DirWatcher::copying`].
+    New,
+    /// It has read no file by that call, as is the case for `ls`.
+    Listed,
+    Copying,
+    /// It has read the file `end-of-log`, or has made no copy.
+    Done,
 }
 
 impl DirWatcher {
@@ -67,7 +80,11 @@ impl DirWatcher {
         // Ignore unlinked files, which are this process's temporary files.
         inotify::add_watch(&inotify_fd, directory, mask | WatchFlags::EXCL_UNLINK)?;
         let polled_at = SystemClock.monotonic();
-        let initial = DirReader { started: polled_at, until: Some(polled_at + grace) };
+        let initial = DirReader {
+            started: polled_at,
+            until: Some(polled_at + grace),
+            progress: Progress::Done,
+        };
         Ok(Self {
             inotify_fd,
             grace,
@@ -82,15 +99,27 @@ impl DirWatcher {
 
     /// Returns how long the oldest active reader has been reading.
     pub(super) fn read_duration(&self) -> Option<Duration> {
-        self.poll().longest_since(Duration::ZERO)
+        let state = self.poll();
+        state.readers.iter().map(|reader| state.polled_at.saturating_sub(reader.started)).max()
     }
 
-    /// Returns the same for the readers that have begun since the first call.
-    pub(super) fn listing_age(&self) -> Option<Duration> {
+    /// Implements [`steadfast_replication::ports::Disk::copying`].
+    pub(super) fn copying(&self) -> Copying {
         let mut state = self.poll();
         let now = state.polled_at;
         let from = *state.counts_from.get_or_insert(now);
-        state.longest_since(from)
+        state
+            .readers
+            .iter_mut()
+            .filter(|it| it.started < from)
+            .for_each(|it| it.progress = Progress::Done);
+        let copies = state
+            .readers
+            .iter()
+            .filter(|it| matches!(it.progress, Progress::New | Progress::Copying));
+        let age = copies.map(|it| now.saturating_sub(it.started)).max();
+        state.advance(&[Progress::New], Progress::Listed);
+        age.map_or(Copying::No, Copying::For)
     }
 
     fn poll(&self) -> MutexGuard<'_, WatchState> {
@@ -101,8 +130,15 @@ impl DirWatcher {
         // An error means that there are no more events.
         while let Ok(event) = events.next() {
             let flags = event.events();
+            if let Some(name) = event.file_name() {
+                state.record_progress(name.to_bytes(), flags);
+            }
             if flags.contains(ReadFlags::QUEUE_OVERFLOW) {
-                state.readers.push(DirReader { started, until: Some(now + self.grace) });
+                state.readers.push(DirReader {
+                    started,
+                    until: Some(now + self.grace),
+                    progress: Progress::Copying,
+                });
                 state.is_archiving = false;
             } else if event.file_name().is_some_and(|name| name.to_bytes() == LOCK_FILE.as_bytes())
             {
@@ -115,7 +151,8 @@ impl DirWatcher {
                 // The archiver keeps the directory open, so another process opens and closes it.
             } else if flags.contains(ReadFlags::ISDIR) && event.file_name().is_none() {
                 if flags.contains(ReadFlags::OPEN) {
-                    state.readers.push(DirReader { started, until: None });
+                    state.advance(&[Progress::Listed], Progress::Done);
+                    state.readers.push(DirReader { started, until: None, progress: Progress::New });
                 } else {
                     handle_close(&mut state.readers, now, self.grace);
                 }
@@ -136,9 +173,19 @@ impl DirWatcher {
 }
 
 impl WatchState {
-    fn longest_since(&self, from: Duration) -> Option<Duration> {
-        let started = self.readers.iter().map(|reader| reader.started).filter(|it| *it >= from);
-        Some(self.polled_at.saturating_sub(started.min()?))
+    fn advance(&mut self, from: &[Progress], to: Progress) {
+        let readers = self.readers.iter_mut().filter(|it| from.contains(&it.progress));
+        readers.for_each(|it| it.progress = to);
+    }
+
+    fn record_progress(&mut self, file: &[u8], flags: ReadFlags) {
+        if flags.intersects(ReadFlags::ACCESS | ReadFlags::CLOSE_NOWRITE) {
+            self.advance(&[Progress::New, Progress::Listed], Progress::Copying);
+        }
+        if file == b"end-of-log" && flags.contains(ReadFlags::CLOSE_NOWRITE) && !self.is_archiving {
+            let newest = self.readers.iter_mut().rev().find(|it| it.progress == Progress::Copying);
+            newest.into_iter().for_each(|it| it.progress = Progress::Done);
+        }
     }
 }
 
@@ -158,6 +205,26 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn a_copy_counts_until_it_has_read_the_end_of_the_log() {
+        let directory = tempfile::tempdir().unwrap();
+        let [segment, end] = ["log-1", "end-of-log"].map(|name| directory.path().join(name));
+        for file in [&segment, &end] {
+            fs::write(file, "data").unwrap();
+        }
+        let watcher = DirWatcher::new(directory.path(), GRACE).unwrap();
+        let is_copying = || [(); 2].map(|()| watcher.copying() != Copying::No);
+        let list = || assert_eq!(fs::read_dir(&directory).unwrap().count(), 2);
+        assert_eq!(is_copying(), [false, false]);
+        list();
+        assert_eq!(is_copying(), [true, false], "a listing alone is no copy");
+        list();
+        fs::read(segment).unwrap();
+        assert_eq!(is_copying(), [true, true]);
+        fs::read(end).unwrap();
+        assert_eq!(is_copying(), [false, false]);
+    }
 
     /// Creating files does not postpone the deletion of old files, but reading files, as a backup
     /// does, postpones it.

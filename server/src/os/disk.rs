@@ -145,7 +145,15 @@ impl FileDisk {
             list_handle,
             sync_handle: Arc::new(sync_handle),
             #[cfg(target_os = "linux")]
-            watcher: DirWatcher::new(path, GRACE).ok(),
+            watcher: DirWatcher::new(path, GRACE)
+                .inspect_err(|error| {
+                    tracing::warn!(
+                        "cannot watch {} with inotify: {error}. A copy that is made while a node \
+                         writes there may be refused. Raise fs.inotify.max_user_instances",
+                        path.display()
+                    );
+                })
+                .ok(),
             used_files: Mutex::default(),
             is_writable,
             _lock: lock,
@@ -305,8 +313,8 @@ impl ports::Disk for FileDisk {
     }
 
     #[cfg(target_os = "linux")]
-    fn external_listing_age(&self) -> Option<Duration> {
-        self.watcher.as_ref()?.listing_age()
+    fn copying(&self) -> ports::Copying {
+        self.watcher.as_ref().map_or(ports::Copying::Unknown, DirWatcher::copying)
     }
 
     fn random_id(&self) -> Option<u128> {

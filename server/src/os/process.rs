@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,24 +20,13 @@ pub struct SystemProcess {
     credentials: Option<Credentials>,
     file_report: Arc<Mutex<FileReport>>,
     cpu_quota: RefCell<CpuQuota>,
-    /// The file that marks the directory as a copy of a shard.
-    unconfirmed_copy: Option<PathBuf>,
 }
 
 impl SystemProcess {
     /// Returns the process of a node that uses these TLS credentials. Another thread updates
     /// `file_report`.
-    pub fn new(
-        credentials: Credentials,
-        file_report: Arc<Mutex<FileReport>>,
-        unconfirmed_copy: Option<PathBuf>,
-    ) -> Self {
-        Self {
-            credentials: Some(credentials),
-            file_report,
-            cpu_quota: RefCell::default(),
-            unconfirmed_copy,
-        }
+    pub fn new(credentials: Credentials, file_report: Arc<Mutex<FileReport>>) -> Self {
+        Self { credentials: Some(credentials), file_report, cpu_quota: RefCell::default() }
     }
 }
 
@@ -75,12 +63,6 @@ impl Process for SystemProcess {
 
     fn release_memory(&self) {
         allocator::release_memory();
-    }
-
-    fn record_confirmed_copy(&self) {
-        if let Some(path) = &self.unconfirmed_copy {
-            let _ = std::fs::remove_file(path); // usually it does not exist
-        }
     }
 
     fn report_ready(&self) {

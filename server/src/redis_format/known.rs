@@ -34,7 +34,6 @@ const RESERVED_PREFIXES: &[&str] = &[
     "reserve",
     "snapshot-",
     "spare",
-    "unconfirmed-copy",
 ];
 /// The storage layer treats every file with one of these prefixes as its own.
 const ALWAYS_RESERVED_PREFIXES: [&str; 4] = ["adopted-", "damaged-", "history-", "replaced-"];

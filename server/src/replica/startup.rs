@@ -7,6 +7,7 @@ use steadfast_core::acl::{AclPart, hash_password};
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::control::{Control, StartConfig, StartValue};
 use steadfast_core::shard::{CONFIGURATION_SHARD, Layout};
+use steadfast_replication::api::DriverRequest;
 
 use super::Replica;
 use crate::config::start_values::{
@@ -35,6 +36,8 @@ pub(crate) struct Startup {
     /// Whether it has logged that the group is not new, and so is not a shard yet.
     has_reported_data: bool,
     shared_changes: SharedChanges,
+    /// The values that this shard had when it last sent such changes.
+    shared_before: ReplicatedValues,
 }
 
 /// The progress of the values that this node must apply through the configuration shard.
@@ -46,6 +49,7 @@ enum SharedChanges {
     Due(StartConfig),
     Sent,
     Applied,
+    Rejected,
 }
 
 impl Startup {
@@ -78,6 +82,14 @@ impl Startup {
         {
             return false;
         }
+        // Other values mean that this shard was behind, so the node decides again.
+        if self.shared_changes == SharedChanges::Rejected {
+            if self.shared_before == replicated_values(replica) {
+                replica.stop(front, Err(FatalError::StartConfigNotApplied));
+                return false;
+            }
+            self.shared_changes = SharedChanges::Unknown;
+        }
         match self.awaited_record.take() {
             None if self.is_configured => {}
             None if front.lifecycle.is_importing() => self.prepare_import(replica, front),
@@ -97,6 +109,7 @@ impl Startup {
         if self.is_configured && replica.has_accepted_capacity(front) {
             self.is_configured = false; // startup runs again after an import
             front.lifecycle.finish_start();
+            replica.confirm_copy(front);
         }
         front.lifecycle.is_serving()
     }
@@ -142,9 +155,10 @@ impl Startup {
         Some(config)
     }
 
-    /// Records that this shard has the values from [`Self::take_shared_changes`].
-    pub(crate) fn finish_shared_changes(&mut self) {
-        self.shared_changes = SharedChanges::Applied;
+    /// Records that this shard has the definitions that follow [`Self::take_shared_changes`].
+    pub(crate) fn finish_shared_changes(&mut self, is_applied: bool) {
+        self.shared_changes =
+            if is_applied { SharedChanges::Applied } else { SharedChanges::Rejected };
     }
 
     /// Describes the values of the cluster that differ from this node's flags and files.
@@ -160,9 +174,6 @@ impl Startup {
         Self::differences(replica, front).iter().for_each(|text| tracing::warn!("{text}"));
         // scripts wait for this Redis log message
         tracing::info!("Ready to accept connections tcp");
-        if !front.lifecycle.is_unconfirmed_copy() {
-            front.env.process().record_confirmed_copy();
-        }
         front.env.process().report_ready();
     }
 
@@ -245,8 +256,8 @@ impl Startup {
             !layout.is_serving() || layout.local_index().is_some_and(|it| it != CONFIGURATION_SHARD)
         };
         if !changes.is_empty() && replica.machine.shard().is_some_and(is_shared) {
-            self.shared_changes =
-                SharedChanges::Due(start_config(None, changes, &ReplicatedValues::new()));
+            self.shared_changes = SharedChanges::Due(start_config(None, changes, &current));
+            self.shared_before = current;
             return;
         }
         let record = record.encode(replica.incarnation());
@@ -281,6 +292,15 @@ impl Startup {
         let control =
             Control::Configure(start_config(Some(record), changes, &replicated_values(replica)));
         self.sequence = replica.propose_control_until(UnixMillis(u64::MAX), &control);
+    }
+}
+
+impl Replica {
+    /// Spares the next start the checks of a copy, unless this one still waits for them.
+    pub(crate) fn confirm_copy(&mut self, front: &Frontend) {
+        if !front.lifecycle.is_unconfirmed_copy() {
+            self.raft.send(DriverRequest::ConfirmCopy);
+        }
     }
 }
 

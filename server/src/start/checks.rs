@@ -1,18 +1,12 @@
 //! The conditions under which a node refuses to start, before it changes its data directory.
 
 use std::net::ToSocketAddrs;
-use std::path::{Path, PathBuf};
 
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::read_meta;
 
 use super::error::StartError;
 use crate::config::Config;
-use crate::private_files::{create_private_file, rename_durably, with_suffix};
-
-/// Exists from a shard's start with `--adopt-copy` until it serves keys, because the directory counts as
-/// the original as soon as its log is open.
-const UNCONFIRMED_COPY: &str = "unconfirmed-copy";
 
 /// Two servers would acknowledge different writes, and each would overwrite files of the other.
 #[cfg(target_os = "linux")]
@@ -20,7 +14,7 @@ pub(super) fn check_no_redis(config: &Config) -> Result<(), StartError> {
     use crate::os::is_used_by_redis;
     use crate::redis_format::RedisFiles;
 
-    let dir = Path::new(&config.dir);
+    let dir = std::path::Path::new(&config.dir);
     let files = RedisFiles::find_in(dir, &config.file_names()).ok().flatten();
     let append_only = files.filter(|it| it.has_commands).map_or_default(|it| it.paths);
     if is_used_by_redis(dir, &append_only) {
@@ -35,25 +29,11 @@ pub(super) fn check_peer_port(config: &Config, disk: &dyn Disk) -> Result<(), St
         return Ok(());
     }
     // An unreadable directory is reported when it is opened.
-    let is_new = read_meta(disk).is_ok_and(|meta| meta.is_none_or(|it| it.secret.is_empty()));
+    // A recovered node has a cluster, and generates its secret without sending it.
+    let is_new = read_meta(disk)
+        .is_ok_and(|meta| meta.is_none_or(|it| it.secret.is_empty() && it.formation.is_empty()));
     let host = config.peer_bind_host();
     let is_loopback =
         || (&*host, 0).to_socket_addrs().is_ok_and(|mut all| all.all(|it| it.ip().is_loopback()));
     if is_new && !is_loopback() { Err(StartError::OpenPeerPort(host)) } else { Ok(()) }
-}
-
-/// Keeps an operator from getting past the checks of a shard's copy by restarting it without
-/// `--adopt-copy`. Returns the file to remove once the node serves keys.
-pub(super) fn check_copy_is_confirmed(config: &Config) -> Result<PathBuf, StartError> {
-    let path = Path::new(&config.dir).join(UNCONFIRMED_COPY);
-    match (config.shard.is_on(), config.adopt_copy, path.exists()) {
-        (true, false, true) => return Err(StartError::UnconfirmedCopy(config.dir.clone())),
-        (true, true, false) => {
-            let temporary = with_suffix(&path, ".part");
-            let created = create_private_file(&temporary).map(drop);
-            created.and_then(|()| rename_durably(&temporary, &path)).map_err(StartError::System)?;
-        }
-        _ => {}
-    }
-    Ok(path)
 }

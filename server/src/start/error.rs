@@ -28,11 +28,6 @@ pub(super) enum StartError {
          and `steadfast cluster secret DIR` prints that of an existing cluster"
     )]
     OpenPeerPort(String),
-    #[error(
-        "{0} is a copy of a shard whose slots the other shards have not confirmed yet. Nothing was \
-         changed. Start this node with --adopt-copy until it serves keys, or use `steadfast recover`"
-    )]
-    UnconfirmedCopy(String),
     #[error("cannot start: {0}")]
     System(#[source] io::Error),
 }

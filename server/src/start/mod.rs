@@ -206,8 +206,6 @@ fn run_on(
     rdb_directory: RdbDirectory,
     initial_import: Option<InitialImport>,
 ) -> Result<(), Box<dyn Error>> {
-    let unconfirmed_copy =
-        disk.is_some().then(|| checks::check_copy_is_confirmed(&config)).transpose()?;
     let file_report = monitor::spawn(&config, &credentials, disk.clone(), &rdb_directory)
         .map_err(StartError::System)?;
     let disk: Arc<dyn Disk> = match disk {
@@ -232,7 +230,7 @@ fn run_on(
         shard_net: Box::new(PeerNet::new(credentials.clone(), config.bind_source_addr)),
         disk,
         clock: Arc::new(SystemClock),
-        process: Rc::new(SystemProcess::new(credentials, file_report, unconfirmed_copy)),
+        process: Rc::new(SystemProcess::new(credentials, file_report)),
         seed,
         observer: Rc::new(ApplyTracker::new(record, identity, dir.into())),
         placement: Placement::Threads,

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::ports::{Disk, File, LocalBoxFuture};
+use crate::ports::{Copying, Disk, File, LocalBoxFuture};
 use crate::storage::format::names::{
     META_NAME, ORIGIN_NAME, SPARE_NAME, is_log_file, is_temporary,
 };
@@ -224,8 +224,8 @@ impl Disk for IsolatedDisk {
         self.disk.external_read_duration()
     }
 
-    fn external_listing_age(&self) -> Option<Duration> {
-        self.disk.external_listing_age()
+    fn copying(&self) -> Copying {
+        self.disk.copying()
     }
 
     fn random_id(&self) -> Option<u128> {

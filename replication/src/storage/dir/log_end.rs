@@ -9,6 +9,8 @@
 //! which needs no free space and never hides the file from `tar`. The last synced slot is never
 //! overwritten, so a torn write always leaves one valid slot.
 
+use std::collections::VecDeque;
+
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -17,21 +19,23 @@ use super::meta::load_meta;
 use super::obsolete::DEFERRAL_MAX;
 use super::origin::{Origin, read_origin};
 use super::reserve::retry_with_reserve;
-use crate::ports::{Disk, File};
+use crate::ports::{Copying, Disk, File};
 use crate::storage::error::{IoContext, StoreError, is_no_space};
 use crate::storage::format::envelope::Format;
 use crate::storage::format::headers::{EndPosition, EndSlot};
-use crate::storage::format::names::LOG_END_NAME;
+use crate::storage::format::names::{LOG_END_NAME, segment_name};
 use crate::storage::format::record::SECTOR_BYTES;
 use crate::storage::read::file::{OpenFile, creation_time, list};
 
 const TEMP_NAME: &str = "end-of-log.part";
+/// How many ends are remembered during a copy. Any others only make a later copy's check less strict.
+const RECORDED_MAX: usize = 4096;
 
 /// The end of a log, as last recorded by its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogEnd {
     position: EndPosition,
-    late_segments: u64,
+    required: Option<EndPosition>,
     may_be_ahead: bool,
 }
 
@@ -87,9 +91,9 @@ impl LogEnd {
                 read => read?,
             };
             let slot = slot.filter(|it| storage_id.is_none_or(|id| id == it.storage_id.into()));
-            newest = newest.max(slot.map(|it| (it.position, it.created_at, it.late_segments)));
+            newest = newest.max(slot.map(|it| (it.position, it.created_at, it.required)));
         }
-        let Some((position, created_at, late_segments)) = newest else { return Ok(None) };
+        let Some((position, created_at, required)) = newest else { return Ok(None) };
         let is_file_copied = created_at != creation_time(disk, LOG_END_NAME)?;
         let is_log_copied = read_origin(disk, storage_id, names)? == Origin::Copy;
         let may_be_ahead = if position.is_clean_stop {
@@ -98,7 +102,7 @@ impl LogEnd {
             // Without creation times, copies cannot be detected.
             is_file_copied || is_log_copied || created_at == 0
         };
-        Ok(Some(Self { position, late_segments, may_be_ahead }))
+        Ok(Some(Self { position, required, may_be_ahead }))
     }
 
     /// Returns the recorded segment, group and index.
@@ -106,9 +110,17 @@ impl LogEnd {
         self.position
     }
 
-    /// Returns the last segment that a complete copy with this record must have.
-    pub(in crate::storage) const fn required_segment(&self) -> u64 {
-        self.position.segment.saturating_sub(self.late_segments)
+    /// Returns whether a copy that ends at the given segment and group, and has the files `names`, lacks
+    /// data that was durable before it began.
+    pub(in crate::storage) fn is_missed_by(
+        &self,
+        segment: u64,
+        group: u64,
+        names: &[String],
+    ) -> bool {
+        let required = self.required.unwrap_or(EndPosition { group: 0, ..self.position });
+        group < required.group
+            || (segment + 1..=required.segment).any(|it| !names.contains(&segment_name(it)))
     }
 
     /// Describes the record, for `steadfast check`.
@@ -145,10 +157,8 @@ pub(crate) struct EndFile {
     created_at: u64,
     /// The offset of the slot that may be overwritten. The other one is durable.
     offset: u64,
-    /// The last segment that was recorded.
-    segment: u64,
-    /// When each of the segments was first recorded that a running copy may not have listed.
-    late_segments: Vec<Instant>,
+    /// The recorded ends with their times, from the last one before the oldest running copy.
+    recorded: VecDeque<(Instant, EndPosition)>,
     /// The path, for error messages.
     path: String,
 }
@@ -162,9 +172,10 @@ impl EndFile {
     ) -> Result<Self, StoreError> {
         let path = disk.describe(LOG_END_NAME);
         let operation = || format!("write {path}");
+        let required = (disk.copying() != Copying::Unknown).then_some(position);
         let create = async || {
             let mut file = create_file(disk, TEMP_NAME)?;
-            let mut slot = encode(position, 0, storage_id, creation_time(disk, TEMP_NAME)?);
+            let mut slot = encode(position, required, storage_id, creation_time(disk, TEMP_NAME)?);
             slot.resize(SECTOR_BYTES as usize, 0);
             file.write_at(&slot.repeat(2), 0).context(operation)?;
             file.sync().await.context(operation).map_err(StoreError::into_fatal)?;
@@ -174,21 +185,24 @@ impl EndFile {
         disk.sync_directory().await.context(operation).map_err(StoreError::into_fatal)?;
         // Some file systems change the creation time on a rename (see `isolation`).
         let created_at = creation_time(disk, LOG_END_NAME)?;
-        let (segment, late_segments) = (position.segment, Vec::new());
-        let mut created =
-            Self { file, storage_id, created_at, offset: 0, segment, late_segments, path };
-        created.count_late_segments(disk, segment);
-        Ok(created)
+        let recorded = [(Instant::now(), position)].into();
+        Ok(Self { file, storage_id, created_at, offset: 0, recorded, path })
     }
 
-    fn count_late_segments(&mut self, disk: &dyn Disk, segment: u64) -> u64 {
-        if std::mem::replace(&mut self.segment, segment) < segment {
-            self.late_segments.push(Instant::now());
+    /// Notes that the log has reached `end`, and returns the end that every running copy must reach.
+    fn required_end(&mut self, disk: &dyn Disk, end: EndPosition) -> Option<EndPosition> {
+        let (durable_at, copying, now) = (Instant::now(), disk.copying(), Instant::now());
+        let Copying::For(age) = copying else {
+            self.recorded = [(durable_at, end)].into();
+            return (copying == Copying::No).then_some(end);
+        };
+        while self.recorded.get(1).is_some_and(|(at, _)| now - *at > age.min(DEFERRAL_MAX)) {
+            self.recorded.pop_front();
         }
-        let now = Instant::now();
-        let age = disk.external_listing_age().map(|age| age.min(DEFERRAL_MAX));
-        self.late_segments.retain(|begun| Some(now - *begun) <= age);
-        self.late_segments.len() as u64
+        if self.recorded.len() < RECORDED_MAX {
+            self.recorded.push_back((durable_at, end));
+        }
+        self.recorded.front().map(|(_, end)| *end)
     }
 
     /// Records `position` without syncing. The record survives a process crash, but not necessarily
@@ -198,8 +212,8 @@ impl EndFile {
         disk: &dyn Disk,
         position: EndPosition,
     ) -> Result<(), StoreError> {
-        let late_segments = self.count_late_segments(disk, position.segment);
-        let slot = encode(position, late_segments, self.storage_id, self.created_at);
+        let required = self.required_end(disk, position);
+        let slot = encode(position, required, self.storage_id, self.created_at);
         match self.file.write_at(&slot, self.offset) {
             // A copy-on-write file system needs free space even to overwrite. The older record is
             // still correct.
@@ -225,8 +239,13 @@ impl EndFile {
     }
 }
 
-fn encode(position: EndPosition, late_segments: u64, storage_id: u128, created_at: u64) -> Vec<u8> {
-    let slot = EndSlot { storage_id: storage_id.into(), created_at, position, late_segments };
+fn encode(
+    position: EndPosition,
+    required: Option<EndPosition>,
+    storage_id: u128,
+    created_at: u64,
+) -> Vec<u8> {
+    let slot = EndSlot { storage_id: storage_id.into(), created_at, position, required };
     let bytes = Format::LOG_END.wrap(&slot.encode_to_vec());
     assert!(bytes.len() as u64 <= SECTOR_BYTES, "a torn write affects only one slot");
     bytes

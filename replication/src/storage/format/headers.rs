@@ -186,10 +186,10 @@ pub(crate) struct EndSlot {
     pub(crate) created_at: u64,
     #[prost(message, required, tag = "3")]
     pub(crate) position: EndPosition,
-    /// How many of the last segments were begun while another process was copying the directory. The
-    /// copy may lack them, and still has every write that was acknowledged before it began.
-    #[prost(uint64, tag = "4")]
-    pub(crate) late_segments: u64,
+    /// The last end that was recorded before any copy began that may read this record. Without it, a
+    /// copy must have the segment of `position`.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) required: Option<EndPosition>,
 }
 
 /// The contents of the file `origin`.

@@ -38,6 +38,9 @@ pub struct NodeMeta {
     /// failed to match. While it is set, the local snapshots may hold a diverged state, but the log
     /// is intact.
     pub diverged_from: Option<Checkpoint>,
+    /// Set from the moment that a copy of the directory is opened until the node reports that its state
+    /// may be served (`DriverRequest::ConfirmCopy`).
+    pub is_unconfirmed_copy: bool,
 }
 
 /// The progress of a node that has lost log data and must recover it from its peers.
@@ -121,6 +124,8 @@ struct MetaMessage {
     diverged_index: Option<u64>,
     #[prost(message, optional, tag = "13")]
     diverged_digest: Option<Uint128>,
+    #[prost(bool, tag = "14")]
+    is_unconfirmed_copy: bool,
 }
 
 impl StoredMeta {
@@ -141,6 +146,7 @@ impl StoredMeta {
             secret: meta.secret.encode().to_vec(),
             diverged_index: meta.diverged_from.map(|it| it.index),
             diverged_digest: meta.diverged_from.map(|it| it.digest.into()),
+            is_unconfirmed_copy: meta.is_unconfirmed_copy,
         };
         Format::META.wrap(&message.encode_to_vec())
     }
@@ -160,6 +166,7 @@ impl StoredMeta {
             fenced: message.fenced.map(FenceReason::try_from).transpose().ok()?,
             rejoin: message.rejoin.try_into().ok()?,
             diverged_from: diverged.map(|(index, it)| Checkpoint { index, digest: it.into() }),
+            is_unconfirmed_copy: message.is_unconfirmed_copy,
         };
         Some(Self { meta, group: message.group, created_at: message.created_at })
     }

@@ -300,12 +300,21 @@ fn check_nothing_follows(
 async fn apply_plan(
     disk: IsolatedDisk,
     config: LogConfig,
-    meta: NodeMeta,
+    mut meta: NodeMeta,
     names: &[String],
     plan: RecoveryPlan,
 ) -> Result<(LogStore, Recovered), StoreError> {
-    let RecoveryPlan { recovered, scan, replaced, retained, new_base, unconfirmed_offset, origin } =
-        plan;
+    let RecoveryPlan {
+        mut recovered,
+        scan,
+        replaced,
+        retained,
+        new_base,
+        unconfirmed_offset,
+        origin,
+    } = plan;
+    meta.is_unconfirmed_copy |= origin == Origin::Copy;
+    recovered.meta = Some(meta.clone());
     let is_caught_up = meta.rejoin == RejoinState::NotNeeded;
     // Remove obsolete files first, because on a full disk the later steps may need the space.
     let leftover = |name: &&String| {

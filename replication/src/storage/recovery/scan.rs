@@ -332,9 +332,9 @@ pub(super) fn check_end(
     if is_ignored || !end.exceeds(last_segment, scan.group) {
         return Ok(None);
     }
-    let lacks_segment =
-        (last_segment + 1..=end.required_segment()).any(|it| !names.contains(&segment_name(it)));
-    if !end.may_be_ahead() || lacks_segment || end.is_clean_stop() && scan.last_index < end.index()
+    if !end.may_be_ahead()
+        || end.is_missed_by(last_segment, scan.group, names)
+        || end.is_clean_stop() && scan.last_index < end.index()
     {
         let EndPosition { segment, group, .. } = end.position();
         return Err(damaged(if last_segment < segment {

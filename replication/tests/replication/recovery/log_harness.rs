@@ -187,6 +187,7 @@ pub(crate) fn meta(incarnation: u64) -> NodeMeta {
         fenced: None,
         rejoin: RejoinState::NotNeeded,
         diverged_from: None,
+        is_unconfirmed_copy: false,
     }
 }
 

@@ -155,6 +155,7 @@ fn copy_may_lack_the_segments_that_were_begun_after_its_listing() {
     };
     fill(0..20);
     let listed = files(dir.path(), "");
+    fs::read(dir.path().join("meta")).expect("read the first file");
     fill(20..40);
     node.kill();
     for file in listed.iter().filter(|file| file.is_file()) {
@@ -180,4 +181,27 @@ fn idle_archiver_is_no_current_backup() {
     let later = last_backup();
     archiver.kill().and_then(|()| archiver.wait()).expect("the tool can be killed");
     assert_eq!(later, Some(first));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: inotify")]
+fn earlier_copies_and_listings_do_not_hide_a_missing_segment() {
+    let (dir, first, second) = (TempDir::new(), TempDir::new(), TempDir::new());
+    let mut node = Node::start(dir.path(), &["--segment-bytes", "64kb"]);
+    let mut client = node.client();
+    for key in 0..60 {
+        assert_eq!(query(&mut client, &format!("SET {key} {}", "v".repeat(8000))), "OK");
+        match key {
+            10 => copy_dir(dir.path(), first.path()),
+            20 => drop(files(dir.path(), "")),
+            _ => {}
+        }
+    }
+    node.kill();
+    copy_dir(dir.path(), second.path());
+    assert_tool("check", second.path(), 0, "intact");
+    for file in files(second.path(), "log-").iter().rev().take(2) {
+        fs::remove_file(file).expect("the directory is writable");
+    }
+    assert_tool("check", second.path(), 1, "are missing");
 }

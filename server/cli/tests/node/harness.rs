@@ -126,13 +126,9 @@ pub(crate) fn steadfast(arguments: &[&str]) -> Command {
 
 /// Runs the binary, asserts that it fails without a panic, and returns its standard error.
 pub(crate) fn startup_error(arguments: &[&str]) -> String {
-    error_of(&mut steadfast(arguments))
-}
-
-fn error_of(command: &mut Command) -> String {
-    let output = command.output().expect("run steadfast");
+    let output = steadfast(arguments).output().expect("run steadfast");
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success(), "{command:?} started: {stderr}");
+    assert!(!output.status.success(), "{arguments:?} started: {stderr}");
     assert!(!stderr.contains("panicked"), "{stderr}");
     stderr
 }
@@ -242,7 +238,7 @@ impl Node {
 
     /// Starts the node again, asserts that startup fails, and returns its standard error.
     pub(crate) fn restart_error(&self) -> String {
-        error_of(steadfast(&[]).args(&self.arguments).envs(self.environment.iter().cloned()))
+        startup_error(&self.arguments.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
     /// Sends the process a signal, such as `STOP`, `CONT` or `TERM`.

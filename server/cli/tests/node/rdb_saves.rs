@@ -262,6 +262,31 @@ fn a_node_keeps_running_if_shutdown_save_fails() {
     }
 }
 
+#[test]
+fn shutdown_save_without_persistence_keeps_every_acknowledged_write() {
+    let (dir, flags) = (TempDir::new(), ["--save", "", "--appendonly", "no"]);
+    let mut node = Node::start(dir.path(), &flags);
+    let (mut writer, mut operator, mut acknowledged) = (node.client(), node.client(), 0);
+    while let Ok(Reply::Int(count)) = writer.call(&["INCR", "count"]) {
+        acknowledged = count;
+        if count == 100 {
+            operator.send(&["SHUTDOWN", "SAVE"]).expect("the node is serving");
+        }
+    }
+    assert_eq!(node.exit_code(), Some(0));
+    node.restart();
+    assert_eq!(query(&mut node.client(), "GET count"), acknowledged.to_string());
+}
+
+#[test]
+fn a_save_does_not_replace_a_directory_that_has_vanished() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &["--save", "", "--appendonly", "no"]);
+    let mut client = node.client();
+    fs::remove_dir_all(dir.path()).expect("remove directory");
+    assert!(client.call_error(&["SAVE"]).contains("No such file"));
+}
+
 /// A save that fails is reported, leaves no temporary file, and does not stop writes.
 #[test]
 fn a_failed_save_is_reported() {

@@ -302,7 +302,7 @@ fn a_new_member_needs_a_secret_for_a_peer_port_that_other_machines_can_reach() {
     let (path, port) = (dir.path().display().to_string(), free_port().to_string());
     let error = startup_error(&[&["server", "--dir", &path, "--port", &port], &flags[..]].concat());
     assert!(error.contains("--cluster-secret-file"), "{error}");
-    // A node that has served has stored a secret.
+    // A node that has served has a cluster already.
     assert_eq!(query(&mut Node::start(dir.path(), &[]).client(), "SET key kept"), "OK");
     assert_eq!(query(&mut Node::start(dir.path(), &flags).client(), "GET key"), "kept");
 }

@@ -317,13 +317,27 @@ fn old_copy_serves_no_key_while_the_other_shard_is_silent() {
     fs::remove_dir_all(&dir).and_then(|()| fs::rename(copy, &dir)).expect("replace the directory");
     b.restart_once_with(&["--adopt-copy"]);
     assert!(ask(&b, "SET foo second NX").starts_with("-CLUSTERDOWN this node runs from a copy"));
-    b.kill();
-    assert!(b.restart_error().contains("have not confirmed"));
-    b.restart_once_with(&["--adopt-copy"]);
+    b.kill_and_restart_with(&[]);
+    assert!(ask(&b, "GET foo").starts_with("-CLUSTERDOWN this node runs from a copy"));
     a.signal("CONT");
     wait_for_reply(&b, "SET foo second NX", &moved_to(&a));
     b.kill_and_restart_with(&[]);
     assert_eq!(ask(&b, "GET foo"), moved_to(&a));
+}
+
+#[test]
+fn old_copy_continues_above_the_tokens_of_the_original() {
+    let mut shards = Shards::start(2, 1, &[]);
+    let mut b = shards.nodes[1].remove(0);
+    copy_node_dir(&shards, "b1", "copy");
+    assert_eq!(ask(&b, &format!("FENCEFLOOR {}", token(&b, "foo") + (1 << 30))), "OK");
+    let last = token(&b, "foo");
+    b.kill();
+    let [dir, copy] = ["b1", "copy"].map(|name| shards.dir.path().join(name));
+    fs::remove_dir_all(&dir).and_then(|()| fs::rename(copy, &dir)).expect("replace the directory");
+    b.restart_once_with(&["--adopt-copy"]);
+    wait_for_reply(&b, "EXISTS foo", "0");
+    assert!(token(&b, "foo") > last);
 }
 
 #[test]
@@ -351,7 +365,9 @@ fn moved_member_of_a_shard_serves_beside_the_others() {
 #[test]
 fn copy_from_before_the_cluster_became_a_shard_does_not_serve() {
     let (dir, member) = (TempDir::new(), format!("1=127.0.0.1:{}", free_port()));
-    assert_eq!(ask(&Node::start(dir.path(), &[]), "SET foo old"), "OK");
+    let original = TempDir::new();
+    assert_eq!(ask(&Node::start(original.path(), &[]), "SET foo old"), "OK");
+    copy_dir(original.path(), dir.path());
     let (path, ports) = (dir.path().display(), [free_port(), free_port()]);
     fs::write(dir.path().join("secret"), SECRET).expect("write file");
     let line = format!(
@@ -359,8 +375,22 @@ fn copy_from_before_the_cluster_became_a_shard_does_not_serve() {
          --shard-secret-file {path}/secret",
         ports[0], ports[1]
     );
-    check(None, &format!("{line} --adopt-copy"), 1, "from before its cluster became a shard");
-    check(None, &line, 1, "have not confirmed");
+    for flag in [" --adopt-copy", ""] {
+        check(None, &format!("{line}{flag}"), 1, "from before its cluster became a shard");
+    }
+}
+
+#[test]
+fn shard_that_has_missed_a_change_does_not_overwrite_it_with_its_flags() {
+    let mut shards = Shards::start(3, 1, &[]);
+    let [a, mut b] = [0, 1].map(|shard| shards.nodes[shard].remove(0));
+    b.kill();
+    assert_eq!(ask(&a, "CONFIG SET request-timeout 300"), "OK");
+    assert!(ask(&a, "CONFIG SET maxmemory-policy allkeys-random").starts_with("-UNKNOWN"));
+    b.restart_once_with(&["--maxmemory-policy", "allkeys-lfu"]);
+    for node in [&b, &a] {
+        wait_for_reply(node, "CONFIG GET maxmemory-policy", "[maxmemory-policy allkeys-random]");
+    }
 }
 
 #[test]

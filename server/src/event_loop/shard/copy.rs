@@ -1,10 +1,12 @@
-//! Decides when a node with `--adopt-copy` may serve keys. Its directory can be from before a move, or
+//! Decides when a node that runs from a copy may serve keys. Its directory can be from before a move, or
 //! from before another shard was added.
 
+use steadfast_core::machine::control::Control;
 use steadfast_core::shard::Layout;
 use steadfast_status::NodeStatus;
 use tokio::time::sleep;
 
+use super::moves::above_lost_tokens;
 use super::{RETRY_PAUSE, ShardNode};
 
 impl ShardNode {
@@ -28,13 +30,13 @@ impl ShardNode {
             match layout.others().find(|at| !confirmed.contains(at)) {
                 Some(shard) if self.agrees_with(shard).await => confirmed.push(shard),
                 // A copy that knows no other shard cannot tell whether there is one by now.
-                None if !confirmed.is_empty() => break,
+                None if !confirmed.is_empty() && self.skip_lost_tokens(&layout).await => break,
                 _ => {}
             }
         }
-        let front = &mut self.event_loop.borrow_mut().front;
-        front.lifecycle.set_unconfirmed_copy(false);
-        front.env.process().record_confirmed_copy();
+        let node = &mut *self.event_loop.borrow_mut();
+        node.front.lifecycle.set_unconfirmed_copy(false);
+        node.replica.confirm_copy(&node.front);
     }
 
     /// Returns whether this node has the layout and the definitions of `shard`. If it has missed a move,
@@ -42,6 +44,13 @@ impl ShardNode {
     async fn agrees_with(&self, shard: usize) -> bool {
         let Some(other) = self.fetch_layout(shard).await else { return false };
         !self.merge_if_new(&other).await && other.version() <= self.version()
+    }
+
+    /// The original may have granted fencing tokens after the copy was made.
+    async fn skip_lost_tokens(&self, layout: &Layout) -> bool {
+        let others = layout.others().filter_map(|at| self.links.revision_max_of(at));
+        let revision = above_lost_tokens(others.fold(self.revision_max(), u64::max));
+        self.log(Control::RaiseRevision(revision)).await.is_ok()
     }
 
     /// Returns whether another member of this group serves keys, as when only this one was moved.

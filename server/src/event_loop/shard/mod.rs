@@ -73,7 +73,12 @@ const CHANGE_UNANSWERED: ReplyError = ReplyError::from_static(
 );
 
 /// Makes the node part of a shard, and starts the tasks that this needs.
-pub(crate) fn spawn(tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop, links: Links) {
+pub(crate) fn spawn(
+    tasks: &mut JoinSet<()>,
+    event_loop: &SharedEventLoop,
+    links: Links,
+    is_copy: bool,
+) {
     let (links, (jobs, pending)) = (Rc::new(links), Jobs::new());
     let charged = jobs.charged.clone();
     event_loop.borrow_mut().sharding = Some(Sharding::new(jobs));
@@ -90,7 +95,7 @@ pub(crate) fn spawn(tasks: &mut JoinSet<()>, event_loop: &SharedEventLoop, links
     tasks.spawn_local(node.clone().follow_other_shards());
     tasks.spawn_local(node.clone().follow_layouts());
     tasks.spawn_local(node.clone().move_slots());
-    if event_loop.borrow().config().adopt_copy && !is_injected(Canary::ShardCopyServes) {
+    if is_copy && !is_injected(Canary::ShardCopyServes) {
         event_loop.borrow_mut().front.lifecycle.set_unconfirmed_copy(true);
         tasks.spawn_local(node.clone().confirm_slots_of_copy());
     }
@@ -208,28 +213,22 @@ impl ShardNode {
     /// Applies this node's changed flags and config files. The node serves once its own shard has
     /// them, so that it does not depend on any shard but the configuration shard.
     async fn change_for_startup(&self, change: &Request) {
-        let version = loop {
-            let outcome = self.commit(change, Instant::now() + STARTUP_WARNING_INTERVAL).await;
-            match outcome.map(|response| response.to_reply().map(|_| response.version)) {
-                Ok(Ok(version)) => break version,
-                Ok(Err(error)) => {
-                    let error = error.text().escape_ascii();
-                    tracing::error!(
-                        "the configuration shard has rejected the changed flags: {error}"
-                    );
-                    return self
-                        .event_loop
-                        .borrow_mut()
-                        .stop(Err(FatalError::StartConfigNotApplied));
-                }
+        let response = loop {
+            match self.commit(change, Instant::now() + STARTUP_WARNING_INTERVAL).await {
+                Ok(response) => break response,
                 Err(_) => tracing::warn!(
                     "this node's flags or config files change users or settings of all shards, but \
                      the configuration shard is not available. The node serves once it is"
                 ),
             }
         };
-        self.links.wait_for(|| (self.version() >= version).then_some(())).await;
-        self.event_loop.borrow_mut().startup.finish_shared_changes();
+        let rejection = response.to_reply().err();
+        if let Some(error) = &rejection {
+            let error = error.text().escape_ascii();
+            tracing::warn!("the configuration shard has rejected the changed flags: {error}");
+        }
+        self.links.wait_for(|| (self.version() >= response.version).then_some(())).await;
+        self.event_loop.borrow_mut().startup.finish_shared_changes(rejection.is_none());
     }
 
     /// Commits a change in the configuration shard. Starts no attempt after `deadline`.

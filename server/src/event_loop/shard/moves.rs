@@ -63,7 +63,7 @@ pub(super) const fn step_result(outcome: &Outcome<'_>) -> Result<(), MoveFailure
 }
 
 /// Returns a revision above all fencing tokens of a lost group, given the highest one of the others.
-fn above_lost_tokens(revision: u64) -> u64 {
+pub(super) fn above_lost_tokens(revision: u64) -> u64 {
     revision.saturating_add(if is_injected(Canary::LostTokensIgnored) {
         0
     } else {
@@ -128,7 +128,7 @@ impl ShardNode {
     }
 
     /// Logs a request in this shard. The caller retries after any failure.
-    async fn log(&self, control: Control) -> Result<(), MoveFailure> {
+    pub(super) async fn log(&self, control: Control) -> Result<(), MoveFailure> {
         step_result(&self.propose_control(&control, NO_DEADLINE).await.ok_or(TimedOut)?)
     }
 

@@ -28,6 +28,9 @@ pub struct RdbDirectory {
     state: Arc<Mutex<DirectoryState>>,
     /// Serializes changes to the files, such as saves. Lock it before `state`.
     writing: Arc<Mutex<()>>,
+    /// A node without persistence creates its directory only to save. One that has vanished since the
+    /// start may have been a volume, so a new one would be the wrong place.
+    was_missing: bool,
 }
 
 #[derive(Debug)]
@@ -97,7 +100,7 @@ impl RdbDirectory {
     pub fn new(dir: &str, handle: Option<File>) -> Self {
         let known = KnownFiles::read(Path::new(dir), handle);
         let state = Arc::new(Mutex::new(DirectoryState { known, last_saved: None }));
-        Self { state, writing: Arc::default() }
+        Self { state, writing: Arc::default(), was_missing: !Path::new(dir).exists() }
     }
 
     fn lock(&self) -> MutexGuard<'_, DirectoryState> {
@@ -133,7 +136,9 @@ impl RdbDirectory {
         let _writing = self.writing.lock();
         let dir = self.lock().known.dir().to_owned();
         self.lock().suffix_for_copy(request)?; // fails before any work is done
-        create_private_directory(&dir)?; // a node without persistence has not created it
+        if self.was_missing {
+            create_private_directory(&dir)?;
+        }
         // Files that end in `.part` are removed at startup.
         let temporary = dir.join(format!("temp-{}.rdb.part", std::process::id()));
         let saved = write(&temporary, request, snapshot).and_then(|(fingerprint, identity)| {

@@ -21,6 +21,7 @@ pub use file::RdbDirectory;
 use file::{SaveError, SaveRequest};
 
 use super::Replica;
+use crate::client::PauseMode;
 use crate::client::session::Consistency;
 use crate::config::SaveRule;
 use crate::errors;
@@ -178,8 +179,12 @@ impl RdbSaves {
         self.shutdown_option = saves;
     }
 
-    /// Implements `SHUTDOWN SAVE`. Returns [`Self::failed_shutdowns`].
-    pub(crate) fn request_before_shutdown(&mut self) -> u64 {
+    /// Implements `SHUTDOWN SAVE`. Returns [`Self::failed_shutdowns`]. Without persistence, a write
+    /// after the start of the save would be lost, so writes wait.
+    pub(crate) fn request_before_shutdown(&mut self, front: &mut Frontend) -> u64 {
+        if front.env.config().persistence.is_off() {
+            front.clients.pause(PauseMode::Writes, front.env.now(), Duration::from_hours(24));
+        }
         if self.before_shutdown == SaveBeforeShutdown::None {
             tracing::info!("shutdown requested by a client: saving the RDB file first");
             self.before_shutdown = SaveBeforeShutdown::Due;
@@ -316,8 +321,11 @@ impl RdbSaves {
         now: Duration,
     ) -> bool {
         let ended = |saves: &Self| saves.started_count - u64::from(saves.current.is_some());
-        let before = ended(self);
+        let (before, failures) = (ended(self), self.failed_shutdowns);
         self.step(replica, front, now);
+        if self.failed_shutdowns > failures && front.env.config().persistence.is_off() {
+            front.clients.unpause();
+        }
         if self.before_shutdown == SaveBeforeShutdown::Saved && !front.lifecycle.is_stopping() {
             front.lifecycle.request_shutdown();
             front.env.request_flush();
@@ -332,8 +340,12 @@ impl RdbSaves {
         let Some(save) = &self.current else {
             let rules = front.env.config().persistence.save_rules();
             if self.before_shutdown == SaveBeforeShutdown::Due && !front.lifecycle.is_closing() {
-                self.before_shutdown = SaveBeforeShutdown::Running;
-                self.begin_automatic_save(front, SaveCause::Shutdown);
+                if !front.env.config().persistence.is_off()
+                    || replica.proposals.owners().next().is_none()
+                {
+                    self.before_shutdown = SaveBeforeShutdown::Running;
+                    self.begin_automatic_save(front, SaveCause::Shutdown);
+                }
             } else if Self::can_save(replica, front)
                 && !front.lifecycle.is_closing()
                 && let Some(cause) = self.take_cause(rules, &replica.machine, now)
@@ -568,7 +580,7 @@ impl RdbSaves {
             signal => persistence.saves_on_signal(signal == StopCause::Interrupt),
         });
         let is_saved = self.before_shutdown == SaveBeforeShutdown::Saved
-            && self.unsaved_changes(&replica.machine) == 0;
+            && (persistence.is_off() || self.unsaved_changes(&replica.machine) == 0);
         let is_requested = self.before_shutdown != SaveBeforeShutdown::None;
         let option = option.or(is_requested.then_some(true));
         if is_saved

@@ -85,9 +85,9 @@ pub(crate) enum ShardError {
     )]
     OtherDefinitions { name: String, first: String },
     #[error(
-        "the user {user} of the new shard {name} has other passwords or rules than in the deployment, \
-         so the shard could be open while it joins. Nothing was changed. Start it with the \
-         deployment's password or ACL file, or compare ACL LIST and use ACL SETUSER"
+        "the deployment lacks the user {user} of the new shard {name}, or defines it differently, so \
+         the shard could be open while it joins. Nothing was changed. Start it with the deployment's \
+         password or ACL file, or compare ACL LIST and use ACL SETUSER or ACL DELUSER"
     )]
     OtherUser { name: String, user: String },
     #[error(
