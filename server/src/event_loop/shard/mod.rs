@@ -214,13 +214,14 @@ impl ShardNode {
     /// them, so that it does not depend on any shard but the configuration shard.
     async fn change_for_startup(&self, change: &Request) {
         let response = loop {
-            match self.commit(change, Instant::now() + STARTUP_WARNING_INTERVAL).await {
-                Ok(response) => break response,
-                Err(_) => tracing::warn!(
-                    "this node's flags or config files change users or settings of all shards, but \
-                     the configuration shard is not available. The node serves once it is"
-                ),
+            let deadline = Instant::now() + STARTUP_WARNING_INTERVAL;
+            if let Ok(response) = self.commit(change, deadline).await {
+                break response;
             }
+            tracing::warn!(
+                "this node's flags or config files change users or settings of all shards, but the \
+                 configuration shard is not available. The node serves once it is"
+            );
         };
         let rejection = response.to_reply().err();
         if let Some(error) = &rejection {

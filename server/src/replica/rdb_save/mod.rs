@@ -582,7 +582,7 @@ impl RdbSaves {
         let is_saved = self.before_shutdown == SaveBeforeShutdown::Saved
             && (persistence.is_off() || self.unsaved_changes(&replica.machine) == 0);
         let is_requested = self.before_shutdown != SaveBeforeShutdown::None;
-        let option = option.or(is_requested.then_some(true));
+        let option = option.or_else(|| is_requested.then_some(true));
         if is_saved
             || !option.unwrap_or_else(|| !persistence.save_rules().is_empty())
             || !Self::can_save(replica, front)
