@@ -211,9 +211,9 @@ pub(super) const SNAPSHOT_LACKS_LEAD: CanarySpec = CanarySpec::new(
     "snapshot-lacks-lead",
     InjectedBug::Product(Canary::SnapshotLacksLead),
     "snapshots omit how far a floor has raised the fencing tokens",
-    &["equal-state"],
+    &["equal-state", "history", "no-unexpected-exit"],
 )
-.found_in("moves", 20);
+.found_in("shard-recovery", 5);
 
 pub(super) const COPY_SERVES: CanarySpec = CanarySpec::new(
     "shard-copy-serves",
