@@ -321,6 +321,8 @@ fn old_copy_serves_no_key_while_the_other_shard_is_silent() {
     assert!(ask(&b, "GET foo").starts_with("-CLUSTERDOWN this node runs from a copy"));
     a.signal("CONT");
     wait_for_reply(&b, "SET foo second NX", &moved_to(&a));
+    // The redirection begins with the repair, before the slots are confirmed.
+    wait_for_reply(&b, "SET a own", "OK");
     b.kill_and_restart_with(&[]);
     assert_eq!(ask(&b, "GET foo"), moved_to(&a));
 }
