@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::jobs::return_overdue_jobs;
 use super::pops::end_overdue_pops;
-use super::reports::report_changes;
+use super::reports::{report_changes, report_touched};
 use super::waiters::{time_out_waiters, wake_waiters};
 use super::{Executor, Sink};
 use crate::base::canary::{Canary, is_injected};
@@ -31,6 +31,7 @@ impl Executor<'_> {
             self.continue_backfills();
             self.set_center();
             restore_deadlines(self.state);
+            report_touched(self.state, None, self.sink); // or the next request would get these keys
             return_overdue_jobs(self.state, self.sink);
             end_overdue_pops(self.state, self.sink);
         }

@@ -379,7 +379,7 @@ fn key_history_names_the_author_of_each_change() {
     let expected = [
         r#"created by LPUSH "jobs" "secret" (user default"#,
         r#"deleted by BRPOP "jobs" "0" (user worker"#,
-        r#"created by EVAL "redis.call(\'SET\',\'jobs\',1)" "0" (user default"#,
+        "created by EVAL of script 77003733c978d1c5a4501eb73db99e351a00d41c (user default",
         r#"changed by MULTI: INCR "jobs" (user default"#,
         "flushed by FLUSHDB (user default",
         r#"created by SET "jobs" "1" (user default"#,
@@ -390,6 +390,27 @@ fn key_history_names_the_author_of_each_change() {
     assert!(
         history(" --db 1").contains("elsewhere") && !history(" --no-values").contains("secret")
     );
+}
+
+#[test]
+fn key_history_shows_no_other_key() {
+    let mut setup = Setup::new(&[]);
+    setup.send("MSET other secret key 1, FLUSHALL");
+    setup.restore("before-flush");
+    setup.send("MULTI, SET other secret, INCR key, EXEC, DEL other key");
+    setup.send("EVAL redis.call('MSET','other',ARGV[1],KEYS[1],3) 1 key secret");
+    // The node itself restores the expiry time after an import.
+    setup.send("LOAD BEGIN POSTPONE, SET key 4 PXAT 64102444800000, LOAD END");
+    wait_for("the expiry time is restored", || {
+        (setup.send("SET other secret, PEXPIRETIME key") == "OK, 4102444800000").then_some(())
+    });
+    for flags in ["", " --json", " --no-values"] {
+        let history = run(&format!("history key key --dir {}{flags}", setup.dir())).0;
+        assert!(!history.contains("other") && !history.contains("secret"), "{history}");
+        assert!(history.contains("a restore, undo or import"), "{history}");
+        assert_eq!(history.lines().count(), 8, "{history}");
+        assert!(!flags.is_empty() || history.ends_with("Z changed"), "{history}");
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use steadfast_core::entry::{self, BatchPart, Call, Op, Request, RequestBody};
+use steadfast_core::entry::{self, BatchPart, Call, Op, Request, RequestBody, Transaction};
 use steadfast_core::machine::control::Control;
 
 /// A summary truncates the command name and each argument to this many bytes.
@@ -78,17 +78,27 @@ pub(crate) fn commands(request: &Request<'_>, arguments: usize) -> String {
     match &request.body {
         RequestBody::Command(call) => call_summary(call, arguments),
         RequestBody::Transaction(transaction) => {
-            let shown = transaction
-                .calls()
-                .take(SHOWN_CALLS_MAX)
-                .map(|call| call_summary(&call, arguments));
-            let more = transaction.calls().count().saturating_sub(SHOWN_CALLS_MAX);
-            let more = (more > 0).then(|| format!("{more} more commands"));
-            format!("MULTI: {}", shown.chain(more).collect::<Vec<_>>().join(", "))
+            let calls = transaction.calls().map(|call| call_summary(&call, arguments));
+            transaction_summary(transaction, calls)
         }
         RequestBody::Unblock { client, .. } => format!("unblock client {client}"),
         RequestBody::Control(_) => describe_control(Control::of(&request.body).as_ref()),
     }
+}
+
+/// Lists the first of `calls`, which describe some or all commands of a transaction, and counts the
+/// other commands.
+pub(crate) fn transaction_summary(
+    transaction: &Transaction<'_>,
+    calls: impl Iterator<Item = String>,
+) -> String {
+    let mut calls: Vec<_> = calls.take(SHOWN_CALLS_MAX).collect();
+    match transaction.calls().count() - calls.len() {
+        0 => {}
+        1 => calls.push("1 more command".to_owned()),
+        more => calls.push(format!("{more} more commands")),
+    }
+    format!("MULTI: {}", calls.join(", "))
 }
 
 /// Describes a request that a node has issued itself. `control` is `None` if it is malformed.
@@ -99,13 +109,21 @@ pub(crate) fn describe_control(control: Option<&Control>) -> String {
 fn call_summary(call: &Call<'_>, arguments: usize) -> String {
     let mut argv = Vec::new();
     call.argv_into(&mut argv);
-    let shown = |argument: &[u8]| match argument.split_at_checked(SHOWN_BYTES_MAX) {
-        Some((front, rest)) if !rest.is_empty() => format!("{}...", front.escape_ascii()),
-        _ => argument.escape_ascii().to_string(),
-    };
     let name = argv.first().map_or_default(|name| shown(name));
     let quoted = argv.iter().skip(1).take(arguments).map(|it| format!(" \"{}\"", shown(it)));
     let arguments = quoted.collect::<Vec<_>>().concat();
-    let db = if call.db == 0 { String::new() } else { format!(" in db {}", call.db) };
-    format!("{name}{arguments}{db}")
+    format!("{name}{arguments}{}", database(call))
+}
+
+/// Escapes and truncates an argument.
+pub(crate) fn shown(argument: &[u8]) -> String {
+    match argument.split_at_checked(SHOWN_BYTES_MAX) {
+        Some((front, rest)) if !rest.is_empty() => format!("{}...", front.escape_ascii()),
+        _ => argument.escape_ascii().to_string(),
+    }
+}
+
+/// Returns the suffix that names the database of a call. It is empty for database 0.
+pub(crate) fn database(call: &Call<'_>) -> String {
+    if call.db == 0 { String::new() } else { format!(" in db {}", call.db) }
 }

@@ -16,11 +16,9 @@ use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
 use steadfast_server::history::format_time;
 
+use super::key_commands::KeyCommands;
 use crate::offline::logged_requests::{commands, user};
 
-/// The number of arguments to show for each command, with and without values.
-const SHOWN_ARGUMENTS: usize = 16;
-const SHOWN_ARGUMENTS_WITHOUT_VALUES: usize = 1;
 /// The number of blocked requests that are remembered. A request that is cancelled without a reply
 /// is never reported as served.
 const BLOCKED_MAX: usize = 100_000;
@@ -31,7 +29,7 @@ const MOVED: &str = "moved with its slot";
 /// What to look for.
 #[derive(Clone, Copy)]
 pub(super) enum Subject<'a> {
-    Key { db: usize, key: &'a [u8] },
+    Key(KeyCommands<'a>),
     Flushes,
 }
 
@@ -50,7 +48,7 @@ pub(super) struct Change {
     pub(super) entry: u64,
     time: String,
     event: String,
-    /// `None` for an expiry or an eviction, and for a blocked command from before the replay.
+    /// `None` for a change that no client has made, such as an expiry, and for a blocked command from before the replay.
     #[serde(flatten)]
     author: Option<Author>,
     /// The databases that the request has flushed.
@@ -86,6 +84,7 @@ struct Observed {
     revision: Option<u64>,
     flushed_keys: FlushedKeys,
     evicted_keys: u64,
+    expired_fields: u64,
     /// Whether the key would be in this state if it existed.
     is_served: bool,
     /// The position of the shard that owns the key's slot, or that is sending it to this one.
@@ -95,25 +94,25 @@ struct Observed {
 impl Observed {
     fn of(subject: Subject<'_>, state: &State) -> Self {
         let revision = match subject {
-            Subject::Key { db, key } => state.stored_revision(db, key),
+            Subject::Key(KeyCommands { db, key, .. }) => state.stored_revision(db, key),
             Subject::Flushes => None,
         };
-        let evicted_keys = state.statistics().evicted_keys;
+        let (statistics, flushed_keys) = (state.statistics(), state.stats().flushed());
+        let (evicted_keys, expired_fields) = (statistics.evicted_keys, statistics.expired_fields);
         let (mut is_served, mut owner) = (true, None);
-        if let (Subject::Key { key, .. }, Some(layout)) = (subject, state.shard()) {
+        if let (Subject::Key(KeyCommands { key, .. }), Some(layout)) = (subject, state.shard()) {
             let slot = slot_of(key);
             let incoming = layout.incoming().filter(|batch| batch.slots().contains(&slot));
             is_served = layout.serves(slot);
             owner = incoming.map(|batch| batch.source as usize).or_else(|| layout.owner_of(slot));
         }
-        Self { revision, flushed_keys: state.stats().flushed(), evicted_keys, is_served, owner }
+        Self { revision, flushed_keys, evicted_keys, expired_fields, is_served, owner }
     }
 }
 
 /// A sink that collects the changes to a subject.
 pub(super) struct ChangeRecorder<'a> {
     subject: Subject<'a>,
-    shown_arguments: usize,
     before: Observed,
     /// The gateway of the current batch.
     node: u64,
@@ -130,14 +129,9 @@ pub(super) struct ChangeRecorder<'a> {
 }
 
 impl<'a> ChangeRecorder<'a> {
-    pub(super) fn new(subject: Subject<'a>, shows_values: bool, state: &State) -> Self {
+    pub(super) fn new(subject: Subject<'a>, state: &State) -> Self {
         Self {
             subject,
-            shown_arguments: if shows_values {
-                SHOWN_ARGUMENTS
-            } else {
-                SHOWN_ARGUMENTS_WITHOUT_VALUES
-            },
             before: Observed::of(subject, state),
             node: 0,
             running: None,
@@ -194,7 +188,10 @@ impl Sink for ChangeRecorder<'_> {
             node: self.node,
             client: request.client,
             user: user(request),
-            command: commands(request, self.shown_arguments),
+            command: match self.subject {
+                Subject::Key(key) => key.describe(request),
+                Subject::Flushes => commands(request, 1),
+            },
         });
     }
 
@@ -219,7 +216,9 @@ impl Sink for ChangeRecorder<'_> {
                 return;
             }
             (_, None) if client.is_none() => Some("expired".to_owned()),
-            (_, Some(_)) if client.is_none() => Some("fields expired".to_owned()),
+            _ if client.is_none() && now.expired_fields > before.expired_fields => {
+                Some("fields expired".to_owned())
+            }
             (_, None) => Some(if flushed > 0 { "flushed" } else { "deleted" }.to_owned()),
             (None, Some(_)) => Some("created".to_owned()),
             (Some(_), Some(_)) => Some("changed".to_owned()),

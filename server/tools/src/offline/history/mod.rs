@@ -2,6 +2,7 @@
 //! removes the history.
 
 mod changes;
+mod key_commands;
 mod purge;
 
 use std::collections::BTreeSet;
@@ -18,6 +19,7 @@ use steadfast_core::shard::Layout;
 use steadfast_server::history::{History, Point};
 
 use changes::{Change, ChangeRecorder, Subject};
+use key_commands::KeyCommands;
 use purge::PurgeArgs;
 
 use crate::offline::past::{self, DirArgs, parse_point};
@@ -59,7 +61,7 @@ pub(crate) struct KeyArgs {
     /// `before-flush`.
     #[arg(long, value_name = "POINT", value_parser = parse_point)]
     since: Option<Point>,
-    /// Print only the name and the first argument of each command.
+    /// Print only the name of each command and the key.
     #[arg(long)]
     no_values: bool,
     /// Print each change as a line of JSON.
@@ -98,12 +100,8 @@ fn list(history: &History<'_>, display: &StepDisplay) -> Result<(), Box<dyn Erro
         print(&format!("recoverable: {range}"))?;
     }
     let (mut last_entry, mut flushed_in_entry) = (None, BTreeSet::new());
-    let layout = for_each_change(
-        history,
-        history.parts_with_flushes(None),
-        Subject::Flushes,
-        false,
-        |change| {
+    let layout =
+        for_each_change(history, history.parts_with_flushes(None), Subject::Flushes, |change| {
             if last_entry.replace(change.entry) != Some(change.entry) {
                 flushed_in_entry.clear();
             }
@@ -117,8 +115,7 @@ fn list(history: &History<'_>, display: &StepDisplay) -> Result<(), Box<dyn Erro
                 [db] if change.is_flushdb() => format!("flush: {change}; {undo} --db {db}"),
                 _ => format!("flush: {change}; {undo}"),
             })
-        },
-    )?;
+        })?;
     if let Some(layout) = layout {
         display.suspend(|| print_notice(format!("note: this covers only shard {}", layout.name())));
     }
@@ -136,9 +133,10 @@ fn key(history: &History<'_>, display: &StepDisplay, args: &KeyArgs) -> Result<(
         display.suspend(|| print_notice(format!("searching {range}")));
         parts.push(since.max(range.first) + 1..=range.last);
     }
-    let subject = Subject::Key { db, key: args.key.as_bytes() };
+    let subject =
+        Subject::Key(KeyCommands { db, key: args.key.as_bytes(), shows_values: !args.no_values });
     let mut has_moved = false;
-    let layout = for_each_change(history, parts, subject, !args.no_values, |change| {
+    let layout = for_each_change(history, parts, subject, |change| {
         has_moved |= change.is_move();
         let line = if args.json { serde_json::to_string(change)? } else { change.to_string() };
         display.suspend(|| print(&line))
@@ -172,7 +170,6 @@ fn for_each_change(
     history: &History<'_>,
     parts: Vec<RangeInclusive<u64>>,
     subject: Subject<'_>,
-    shows_values: bool,
     mut report: impl FnMut(&Change) -> io::Result<()>,
 ) -> Result<Option<Layout>, Box<dyn Error>> {
     let mut layout = None;
@@ -180,7 +177,7 @@ fn for_each_change(
         let mut replay = history.replay_from(part.start() - 1)?;
         replay.expect_end(*part.end());
         replay.track_keys();
-        let mut recorder = ChangeRecorder::new(subject, shows_values, replay.machine());
+        let mut recorder = ChangeRecorder::new(subject, replay.machine());
         while replay.index() < *part.end() {
             replay.step(&mut recorder)?;
             let changes = recorder.finish_entry(replay.machine());
