@@ -47,6 +47,11 @@ pub(crate) const fn has_lead_only_for_moves(level: u32) -> bool {
     level == FIRST_LEVEL
 }
 
+/// Whether requests lack the names of their clients, which version 0.2.0 cannot decode.
+pub const fn omits_client_names(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
 /// A blocking pop marks at most this many of its keys as queues.
 pub(crate) const RECORDED_QUEUES_MAX: usize = 256;
 

@@ -91,11 +91,9 @@ pub(super) fn encode_as_waiting(state: &State, node: u64, request: &Request<'_>)
         None => command(it),
     };
     let mut encoded = Vec::new();
-    if no_touch {
-        entry::push_no_touch(&mut encoded, as_user);
-    } else {
-        as_user(&mut encoded);
-    }
+    entry::push_named(&mut encoded, request.client_name().unwrap_or_default(), |it| {
+        if no_touch { entry::push_no_touch(it, as_user) } else { as_user(it) }
+    });
     encoded
 }
 

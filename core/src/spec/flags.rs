@@ -73,8 +73,9 @@ bitflags::bitflags! {
         /// Clients take its reply as proof that their next command will work. A RESP2 subscriber gets
         /// that reply in the form of a message.
         const HEALTH_CHECK = 1 << 50;
-        /// Changes or enables push messages, which can overtake replies. It therefore waits until its
-        /// connection has no outstanding reply.
+        /// Changes or enables push messages, which can overtake replies, or changes the name under which
+        /// earlier commands may yet be logged. It therefore waits until its connection has no
+        /// outstanding reply.
         const AWAITS_REPLIES = 1 << 51;
         /// Its reply tells a subscriber that all earlier messages were delivered, including those of its
         /// own commands. For a subscriber, it is therefore like `AWAITS_REPLIES`.

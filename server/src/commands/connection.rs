@@ -140,7 +140,9 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             name: "CLIENT|SETNAME",
             arity: Arity::Exactly(3),
             keys: Keys::None,
-            flags: flags!(STALE | NO_PAUSE | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED),
+            flags: flags!(
+                STALE | NO_PAUSE | AWAITS_REPLIES | REQUEST_ALL_NODES | RESPONSE_ALL_SUCCEEDED
+            ),
             categories: categories!(CONNECTION),
             handler: Plain(client_setname),
             summary: "Gives this connection a name, which CLIENT LIST shows.",

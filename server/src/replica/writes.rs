@@ -10,6 +10,7 @@ use steadfast_core::base::coverage::{self, Mark};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::{self, Principal};
+use steadfast_core::level_1;
 use steadfast_core::machine::Outcome;
 use steadfast_core::machine::control::Control;
 use steadfast_core::shard::Layout;
@@ -20,6 +21,7 @@ use tokio::sync::oneshot;
 
 use super::Replica;
 use super::unavailable::reject_unsent;
+use crate::client::session::Session;
 use crate::client::{CallSettings, Client, ReplySlot, ReplyTo, WaitingRead};
 use crate::config::Config;
 use crate::env::Env;
@@ -88,6 +90,13 @@ impl RefusedRequest {
     }
 }
 
+/// Returns the name under which a client's requests are logged, which is empty if there is none.
+/// `level` is that of the applied state. The level of a later entry is never lower.
+#[inline]
+fn logged_name(session: &Session, level: u32) -> &[u8] {
+    if level_1::omits_client_names(level) { &[] } else { &session.name }
+}
+
 /// Appends a request from `user` to a batch. If `password` is given, the request runs only if the
 /// password is still valid for that user.
 #[inline]
@@ -95,27 +104,29 @@ fn encode_as(
     config: &Config,
     batch: &mut Vec<u8>,
     (user, password): (Option<&[u8]>, Option<&PasswordHash>),
-    no_touch: bool,
+    (name, no_touch): (&[u8], bool),
     encode: impl FnOnce(&mut Vec<u8>),
 ) {
     if password.is_none() && user.is_none() && config.renamed.is_empty() && !no_touch {
-        return encode(batch);
+        return entry::push_named(batch, name, encode);
     }
     let encode =
         |batch: &mut Vec<u8>| entry::push_as(batch, config.script_caller(user), password, encode);
-    if no_touch { entry::push_no_touch(batch, encode) } else { encode(batch) }
+    entry::push_named(batch, name, |batch| {
+        if no_touch { entry::push_no_touch(batch, encode) } else { encode(batch) }
+    });
 }
 
-/// Appends a waiting read of `client` to a batch.
+/// Appends a waiting read of `client` to a batch. It can turn out to be a write, so it has the name.
 fn encode_read(
     config: &Config,
     batch: &mut Vec<u8>,
-    client: u64,
+    (client, name): (u64, &[u8]),
     read: &WaitingRead,
     password: Option<&PasswordHash>,
 ) {
     let CallSettings { db, no_touch, .. } = read.settings;
-    encode_as(config, batch, (read.login.user().as_deref(), password), no_touch, |batch| {
+    encode_as(config, batch, (read.login.user().as_deref(), password), (name, no_touch), |batch| {
         entry::push_command(batch, client, LATEST_UNSET, db as u16, &read.command.first());
     });
 }
@@ -147,12 +158,13 @@ impl Replica {
         let deadline = front.stats.activity.began() + config.request_timeout();
         let (mut replies, session) = (client.replies.borrow_mut(), client.session.borrow());
         let applied = self.machine.last_stamp().time;
+        let name = logged_name(&session, self.machine.level());
         let may_be_revoked = !self.is_sole_voter() && client.id != entry::INTERNAL_CLIENT;
         if !is_injected(Canary::WriteOvertakesRead) {
             replies.batch_reads(|ticket, read| {
                 let password = read.login.provisional(applied).filter(|_| may_be_revoked);
                 self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
-                    encode_read(config, open, client.id, read, password);
+                    encode_read(config, open, (client.id, name), read, password);
                 });
             });
         }
@@ -163,7 +175,9 @@ impl Replica {
         let password = session.login.provisional(applied).filter(|_| may_be_revoked);
         self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
             let login = (session.login.user().as_deref(), password);
-            encode_as(config, open, login, session.no_touch, |open| encode(open, LATEST_UNSET));
+            encode_as(config, open, login, (name, session.no_touch), |open| {
+                encode(open, LATEST_UNSET);
+            });
         });
         front.env.request_flush();
         front.stats.activity.leave_untimed(); // the command is timed when it is applied
@@ -193,10 +207,12 @@ impl Replica {
     /// Queues the read at the head of a client's reply queue for the log.
     pub(crate) fn propose_head_read(&mut self, env: &Env, client: &Rc<Client>) {
         let (deadline, applied) = (env.deadline(), self.machine.last_stamp().time);
+        let session = client.session.borrow();
+        let name = logged_name(&session, self.machine.level());
         client.replies.borrow_mut().batch_head_read(|ticket, read| {
             let password = read.login.provisional(applied);
             self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
-                encode_read(env.config(), open, client.id, read, password);
+                encode_read(env.config(), open, (client.id, name), read, password);
             });
         });
         env.request_flush();

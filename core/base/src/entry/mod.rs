@@ -29,6 +29,8 @@
 //! request  = length u32 (of what follows) · 5 u8 · number u64 · session length u32 · session
 //!            · request of kind 1, 2 or 7    (`ONCE`; may be wrapped in kind 4 or 6)
 //! request  = length u32 (of what follows) · 8 u8 · request of another kind    (`CLIENT NO-TOUCH`)
+//! request  = length u32 (of what follows) · 9 u8 · client name length u32 · client name
+//!            · request of another kind    (since level 2; always the outermost)
 //! watch    = db u16 · present u8 · revision u64 · key length u32 · key
 //! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
@@ -38,6 +40,7 @@
 
 pub mod aliases;
 pub mod cancel;
+mod client_name;
 mod error;
 pub mod name;
 mod once;
@@ -46,6 +49,7 @@ mod versions;
 
 use alloc::vec::Vec;
 
+pub use client_name::push_named;
 pub use error::EntryError;
 pub use once::{OnceId, push_once};
 pub use requests::{
@@ -632,6 +636,9 @@ impl<'a> EntryReader<'a> {
         let mut no_touch = false;
         // Most requests are plain commands or transactions.
         if kind > 2 {
+            if kind == client_name::NAMED_KIND {
+                kind = body.bytes().and_then(|_| body.enter())?;
+            }
             no_touch = kind == requests::NO_TOUCH_KIND;
             if no_touch {
                 kind = body.enter()?;

@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 
+use super::client_name::NAMED_KIND;
 use super::once::ONCE_KIND;
 use super::{EntryError, EntryReader, WatchedKey, framed, put_call, put_length};
 use crate::stamp::UnixMillis;
@@ -100,6 +101,9 @@ impl<'a> EntryReader<'a> {
 pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
     let mut body = EntryReader { rest: request.get(4..)? };
     let mut kind = body.u8().ok()?;
+    if kind == NAMED_KIND {
+        kind = body.bytes().and_then(|_| body.enter()).ok()?;
+    }
     if kind == NO_TOUCH_KIND {
         kind = body.enter().ok()?;
     }
@@ -124,6 +128,9 @@ pub fn command_name(prefix: &[u8]) -> Option<&[u8]> {
     let next_kind = |body: &mut EntryReader<'_>| body.u32().and_then(|_| body.u8()).ok();
     let mut body = EntryReader { rest: prefix };
     let mut kind = next_kind(&mut body)?;
+    if kind == NAMED_KIND {
+        kind = body.try_bytes().and_then(|_| next_kind(&mut body))?;
+    }
     if kind == NO_TOUCH_KIND {
         kind = next_kind(&mut body)?;
     }

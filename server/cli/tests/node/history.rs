@@ -393,6 +393,36 @@ fn key_history_names_the_author_of_each_change() {
 }
 
 #[test]
+fn history_has_the_name_that_a_client_had_at_the_time() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET key 0");
+    let index = setup.number("raft_applied_index");
+    setup.send("CLIENT SETNAME billing");
+    assert_eq!(setup.number("raft_applied_index"), index);
+    setup.save(2);
+    // The deletion waits as a read, because it may turn out to change nothing.
+    let long = "n".repeat(100);
+    let pipeline = format!(
+        "SET key 1\r\nGET key\r\nDEL key\r\nCLIENT SETNAME {long}\r\nSET key 2\r\nPING\r\n"
+    );
+    setup.client.send_raw(pipeline.as_bytes()).expect("the connection is open");
+    while next_reply(&mut setup.client) != "PONG" {}
+    setup.client.call(&["HELLO", "2", "SETNAME", "a\")"]).expect("the connection is open");
+    setup.send("FLUSHALL, RESET, SET key 3");
+
+    let history = |flags: &str| run(&format!("history {flags} --dir {}", setup.dir())).0;
+    let name = |line: &str| {
+        let change: serde_json::Value = serde_json::from_str(line).expect("each line is JSON");
+        change.get("name").and_then(|it| it.as_str()).unwrap_or("none").to_owned()
+    };
+    let names: Vec<_> = history("key key --json").lines().map(name).collect();
+    assert_eq!(names, ["none", "billing", "billing", &long[..64], r#"a\")"#, "none"]);
+    for text in [history("key key"), history("list")] {
+        assert!(text.contains(r#" "a\")")"#), "{text}");
+    }
+}
+
+#[test]
 fn key_history_shows_no_other_key() {
     let mut setup = Setup::new(&[]);
     setup.send("MSET other secret key 1, FLUSHALL");

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use super::keys::{assert_keys, assert_keys_of_shards};
 use super::stages::Stage;
 use super::{check_replies, copy, golden_dir, recover, start};
-use crate::harness::{Node, TempDir};
+use crate::harness::{Node, TempDir, query};
+use crate::history::files_with;
 use crate::shard_tools::{check, create, start_shard_with};
 use crate::shards::Shards;
 
@@ -112,6 +113,20 @@ fn history_of_a_node_restores_its_earlier_states() {
     for stage in Stage::ALL {
         let dir = copy_of(&release().join("history/1"));
         check_undo_and_restore(&open(&dir, stage), &dir, "");
+    }
+}
+
+/// Until the upgrade is final, the previous release must be able to read the log.
+#[test]
+fn client_names_are_logged_only_after_the_upgrade() {
+    for stage in [Stage::Opened, Stage::Finalized] {
+        let dir = copy_of(&release().join("history/1"));
+        let node = open(&dir, stage);
+        let mut client = node.client();
+        for line in ["CLIENT SETNAME billing-service", "SET named 1"] {
+            assert_eq!(query(&mut client, line), "OK");
+        }
+        assert_eq!(files_with(dir.path(), "billing-service").is_empty(), stage == Stage::Opened);
     }
 }
 

@@ -38,6 +38,9 @@ pub(super) enum Subject<'a> {
 struct Author {
     node: u64,
     client: u64,
+    /// The client's name, if it had one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
     user: String,
     command: String,
 }
@@ -71,8 +74,9 @@ impl Change {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "entry {} {} {}", self.entry, self.time, self.event)?;
-        self.author.as_ref().map_or(Ok(()), |Author { node, client, user, command }| {
-            write!(f, " by {command} (user {user}, node {node}, client {client})")
+        self.author.as_ref().map_or(Ok(()), |Author { node, client, name, user, command }| {
+            let name = name.as_ref().map_or_default(|name| format!(" \"{name}\""));
+            write!(f, " by {command} (user {user}, node {node}, client {client}{name})")
         })
     }
 }
@@ -187,6 +191,7 @@ impl Sink for ChangeRecorder<'_> {
         self.running = request.map(|request| Author {
             node: self.node,
             client: request.client,
+            name: request.client_name().map(|name| name.escape_ascii().to_string()),
             user: user(request),
             command: match self.subject {
                 Subject::Key(key) => key.describe(request),
