@@ -154,7 +154,11 @@ impl Executor<'_> {
                 }
                 self.state.local.lru.set_no_touch(request.no_touch);
                 let lookups = self.state.local.stats.lookups();
+                let flushed = self.state.local.stats.flushed().count;
                 let handled = self.apply_request(request, context, &mut argv);
+                if let keys @ 1.. = self.state.local.stats.flushed().count - flushed {
+                    self.sink.flushed(proposal.node, request, keys, self.state);
+                }
                 if !is_local {
                     self.state.local.stats.reset_lookups(lookups); // the client's node counts them
                 }

@@ -109,6 +109,9 @@ pub trait Sink {
     /// Called after a local client's command has run, but before the reply to that command or its
     /// transaction is reported.
     fn command_executed(&mut self, _command: &ExecutedCommand<'_>) {}
+    /// Called after a request from any gateway has removed `keys` keys with a flush. `node` is that
+    /// gateway.
+    fn flushed(&mut self, _node: u64, _request: &Request<'_>, _keys: u64, _state: &State) {}
     /// Called after the reply to a request and its messages have been reported.
     fn request_finished(&mut self, _state: &State) {}
     /// Signals that the next reply belongs to a transaction.

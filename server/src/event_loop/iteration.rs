@@ -94,7 +94,8 @@ impl EventLoop {
             reading_client: None,
         };
         let (tracking, links) = (&mut self.front.tracking, self.front.links.as_deref());
-        let cx = ApplyContext { env, clients, activity, counters, tracking, links };
+        let has_started = self.front.lifecycle.has_started();
+        let cx = ApplyContext { env, clients, activity, counters, tracking, links, has_started };
         let applied = self.replica.apply(cx, &mut self.scripts.monitored(node), entries);
         let (denials, users) = match applied {
             Ok(effects) => effects,

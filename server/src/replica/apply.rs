@@ -41,6 +41,7 @@ use crate::ports::Observer;
 use crate::resp::Protocol;
 use crate::shard::Links;
 use crate::stats::events::Event;
+use crate::stats::flush_log::Flush;
 use crate::stats::{Activity, Counter, Counters, EXEC, FinishedCommand, RunningCommand};
 use crate::tracking::{DeferredTracking, InvalidationContext, Tracking};
 
@@ -84,6 +85,8 @@ pub(crate) struct ApplyContext<'a> {
     pub(crate) counters: &'a mut Counters,
     pub(crate) tracking: &'a mut Tracking,
     pub(crate) links: Option<&'a Links>,
+    /// False while the node replays its log at startup.
+    pub(crate) has_started: bool,
 }
 
 /// Ends the process if a panic interrupts an entry. The connections could otherwise still send the
@@ -136,6 +139,8 @@ impl Replica {
             first_batch_at: None,
             is_transaction: false,
             index: 0,
+            flushall_count: 0,
+            flushed_databases: 0,
             denials: Vec::new(),
             users: UserEvents::default(),
             tracking_effects: DeferredTracking::default(),
@@ -147,12 +152,12 @@ impl Replica {
                 &skip.map_or_else(|| Cow::from(&payload[..]), |it| it.skip_from(index, payload));
             self.observer.applying(index);
             self.raft.count_applied(payload.len());
-            (sink.index, sink.first_batch_at) = (index, None);
+            sink.begin_entry(index, &self.machine);
             let (started, expired) = (sink.now, self.machine.expired());
             #[cfg(feature = "canaries")]
             expire_by_local_clock(&mut self.machine, sink.cx.env);
-            let (before, stats) = (self.machine.last_stamp().time, self.machine.stats());
-            let (flushed, flushall_count) = (stats.flushed(), stats.flushes());
+            let (before, flushed) =
+                (self.machine.last_stamp().time, self.machine.stats().flushed());
             let altered = self.observer.payload_to_apply(index, payload);
             let applied = self.machine.apply(index, &altered, sandbox, &mut sink);
             applied.map_err(|source| FatalError::Apply { index, source })?;
@@ -170,7 +175,7 @@ impl Replica {
             if let Some(removed) = removed {
                 let databases = self.machine.stats().flushed_databases().collect();
                 flushes.push((Checkpoint { index, digest: removed.digest }, databases));
-                log_flush(sink.cx.activity, &self.machine, removed.count, flushall_count);
+                record_flush(sink.cx.activity, &self.machine, removed.count, sink.flushall_count);
             }
         }
         let ClientSink { denials, users, .. } = sink;
@@ -245,7 +250,7 @@ impl Replica {
 
 /// Records the event for the entry that was just applied, which has flushed `keys` keys.
 /// `flushall_count` is the number of calls of FLUSHALL before that entry.
-fn log_flush(activity: &mut Activity, machine: &StateMachine, keys: u64, flushall_count: u64) {
+fn record_flush(activity: &mut Activity, machine: &StateMachine, keys: u64, flushall_count: u64) {
     let (index, stats) = (machine.applied_index(), machine.stats());
     let Some(first) = stats.flushed_databases().next() else { return };
     let db = stats.flushed_databases().all(|db| db == first).then_some(first as u64);
@@ -310,6 +315,10 @@ struct ClientSink<'a, 'c> {
     is_transaction: bool,
     /// The index of the entry that is being applied.
     index: u64,
+    /// The number of calls of FLUSHALL before that entry.
+    flushall_count: u64,
+    /// How many databases that entry has flushed so far.
+    flushed_databases: usize,
     denials: Vec<Denial>,
     users: UserEvents,
     /// Tracking work for the running request's client, deferred until after its reply.
@@ -317,6 +326,12 @@ struct ClientSink<'a, 'c> {
 }
 
 impl ClientSink<'_, '_> {
+    #[inline]
+    fn begin_entry(&mut self, index: u64, machine: &StateMachine) {
+        (self.index, self.first_batch_at) = (index, None);
+        (self.flushall_count, self.flushed_databases) = (machine.stats().flushes(), 0);
+    }
+
     /// Ends an entry. `started` and `expired` are the time and the count of expired keys before it.
     #[inline]
     fn finish_entry(&mut self, machine: &StateMachine, started: Duration, expired: u64) {
@@ -488,6 +503,26 @@ impl Sink for ClientSink<'_, '_> {
         if !executed.script.is_empty() {
             self.cx.activity.report_script(executed.script, self.now, self.limits);
         }
+    }
+
+    fn flushed(&mut self, node: u64, request: &Request<'_>, keys: u64, state: &State) {
+        if !self.cx.has_started {
+            return; // the flush was logged before the restart, or by the other nodes
+        }
+        let databases = state.stats().flushed_databases().skip(self.flushed_databases).collect();
+        let client = self.cx.clients.get(request.client).filter(|_| node == self.origin.node);
+        let flush = Flush {
+            index: self.index,
+            node,
+            request,
+            address: client.map(|it| it.session.borrow().endpoints.client.to_string()),
+            keys,
+            databases,
+            is_flushall: state.stats().flushes() != self.flushall_count,
+            has_history: self.cx.env.config().history_limits().is_enabled(),
+        };
+        self.flushed_databases += flush.databases.len();
+        self.cx.activity.flush_log.write(&flush, self.now);
     }
 
     fn request_finished(&mut self, machine: &State) {

@@ -8,7 +8,9 @@ pub(crate) mod acl_log;
 mod commands;
 mod counters;
 pub(crate) mod events;
+pub(crate) mod flush_log;
 mod latency;
+mod line_window;
 mod monitor;
 mod rates;
 mod redact;
@@ -35,6 +37,7 @@ pub(crate) use slowlog::Slowlog;
 
 use acl_log::AclLog;
 use events::EventLog;
+use flush_log::FlushLog;
 use script_log::ScriptLog;
 use timeline::Timeline;
 
@@ -147,6 +150,8 @@ pub(crate) struct Activity {
     pub(crate) saves: SaveStats,
     /// INSPECT EVENTS.
     pub(crate) events: EventLog,
+    /// The lines about flushes in the log.
+    pub(crate) flush_log: FlushLog,
     /// Clients in MONITOR mode.
     monitors: Vec<Rc<Client>>,
     /// When the running command began, on the monotonic clock.

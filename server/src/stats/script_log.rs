@@ -5,6 +5,8 @@ use std::time::Duration;
 use steadfast_core::script::report::ScriptReport;
 use tracing::Level;
 
+use super::line_window::LineWindow;
+
 /// The maximum number of lines per [`WINDOW`], across all scripts.
 const LINES_PER_WINDOW_MAX: u32 = 1000;
 const WINDOW: Duration = Duration::from_secs(1);
@@ -12,9 +14,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// Limits the rate at which scripts write to the log.
 #[derive(Debug, Default)]
 pub(super) struct ScriptLog {
-    window_end: Duration,
-    /// Lines since the window began, including the dropped ones.
-    lines: u32,
+    window: LineWindow,
 }
 
 impl ScriptLog {
@@ -36,17 +36,14 @@ impl ScriptLog {
     }
 
     fn admits_line(&mut self, now: Duration) -> bool {
-        if now >= self.window_end {
-            *self = Self { window_end: now + WINDOW, lines: 0 };
-        }
-        self.lines = self.lines.saturating_add(1);
-        if self.lines == LINES_PER_WINDOW_MAX + 1 {
+        let lines = self.window.count(now, WINDOW);
+        if lines == LINES_PER_WINDOW_MAX + 1 {
             tracing::warn!(
                 "scripts have logged {LINES_PER_WINDOW_MAX} lines within a second; dropping \
                  further lines for the rest of that second"
             );
         }
-        self.lines <= LINES_PER_WINDOW_MAX
+        lines <= LINES_PER_WINDOW_MAX
     }
 }
 

@@ -4,6 +4,7 @@
 use std::fs;
 
 use crate::harness::{Client, Node, TempDir, query, startup_error, wait_for_log};
+use crate::shard_tools::check;
 
 /// After the log file is renamed, the node stops writing to it and creates a new file for the next
 /// line. Lines use the same format as Redis.
@@ -91,4 +92,36 @@ fn startup_error_is_printed_and_logged() {
     let stderr = startup_error(&["server", "--logfile", &path, "--dir", "/dev/null"]);
     assert!(stderr.contains("cannot use the data directory"), "{stderr}");
     assert_eq!(wait_for_log(&log, "# cannot use the data directory").lines().count(), 1);
+}
+
+/// A database that is flushed all the time hides no other flush, and a replay repeats no line.
+#[test]
+fn flushes_are_logged_at_a_limited_rate() {
+    let dir = TempDir::new();
+    let log = dir.path().join("log");
+    let mut node =
+        Node::start(&dir.path().join("data"), &["--logfile", &log.display().to_string()]);
+    let mut client = node.client();
+    let mut send = |lines: &str| lines.split(", ").for_each(|line| drop(query(&mut client, line)));
+    send("CLIENT SETNAME cron, FLUSHALL, SET kept 1, SELECT 3");
+    (0..30).for_each(|_| send("SET cached 1, FLUSHDB"));
+    send("SET cached 1, EVAL redis.call('FLUSHALL') 0");
+    let text = wait_for_log(&log, "flushed 2 keys from databases 0, 3 in entry ");
+    let lines: Vec<_> = text.lines().filter(|line| line.contains(" flushed ")).collect();
+    assert_eq!(lines.len(), 11, "{text}");
+    assert!(lines[0].contains("* user default (node 1, client "), "{text}");
+    assert!(
+        lines[0].contains(" \"cron\" at 127.0.0.1:") && lines[0].ends_with(" --db 3`"),
+        "{text}"
+    );
+    assert!(lines[9].contains("Further flushes"), "{text}");
+    let undo = lines[10].split('`').nth(1).expect("the line has a command");
+    let data = dir.path().join("data");
+    let undo = format!("{} --dir {}", undo.trim_start_matches("steadfast "), data.display());
+    check(Some(&node), &undo, 0, "restored 2 keys");
+
+    node.kill_and_restart_with(&["--history-retention", "0"]);
+    assert_eq!(query(&mut node.client(), "FLUSHDB"), "OK");
+    let text = wait_for_log(&log, "This node keeps no history");
+    assert_eq!(text.matches(" flushed ").count(), 12, "{text}");
 }
