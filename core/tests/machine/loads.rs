@@ -192,6 +192,23 @@ fn long_lost_connection_frees_the_parts_and_restores_each_deadline_once() {
 }
 
 #[test]
+fn restoring_a_deadline_is_no_use_of_the_key() {
+    let (mut cluster, at) = (TwoGateways::new(), START + 1_000_000);
+    cluster.query("LOAD BEGIN POSTPONE");
+    cluster.query(&format!("SET timed v PXAT {}", at + POSTPONE_MS));
+    cluster.query(&format!("HSETEX hash PXAT {} FIELDS 1 f v", at + POSTPONE_MS));
+    cluster.query("SET plain v");
+    cluster.advance(5000);
+    cluster.query("LOAD END");
+    cluster.advance(1);
+    for key in ["timed", "hash", "plain"] {
+        assert_eq!(cluster.query(&format!("OBJECT IDLETIME {key}")), ":5", "{key}");
+    }
+    assert!(cluster.query("PEXPIRETIME timed").ends_with(&at.to_string()));
+    assert!(cluster.query("HPEXPIRETIME hash FIELDS 1 f").contains(&at.to_string()));
+}
+
+#[test]
 fn another_client_ends_a_load_by_removing_its_keys() {
     for (line, is_ended) in [("FLUSHDB", true), ("SWAPDB 1 0", true), ("SWAPDB 1 2", false)] {
         let mut cluster = TwoGateways::new();

@@ -4,6 +4,7 @@
 use std::io::{self, Read};
 
 use steadfast_core::rdb::{FOOTER_BYTES, crc64, put_length};
+use steadfast_core::state::load::KeyUsage;
 
 use super::input::{InputReader, ReadError};
 use super::rdb::{RdbItem, RdbReader, opcode};
@@ -20,6 +21,8 @@ pub struct DumpedKey<'a> {
     pub key: &'a [u8],
     /// The expiry time, in Unix milliseconds.
     pub expires_at: Option<u64>,
+    /// How recently or how often the key was used, if that is known.
+    pub usage: Option<KeyUsage>,
 }
 
 /// Reads a `DUMP` payload of `bytes` bytes from `input`, and passes its items to `push`.
@@ -70,6 +73,14 @@ fn file_start(key: DumpedKey<'_>, kind: u8) -> Result<Vec<u8>, ReadError> {
         start.push(opcode::EXPIRES_MS);
         start.extend(at.to_le_bytes());
     }
+    match key.usage {
+        Some(KeyUsage::Idle(seconds) | KeyUsage::Unused(seconds)) => {
+            start.push(opcode::IDLE);
+            put_length(&mut start, seconds);
+        }
+        Some(KeyUsage::Frequency(counter)) => start.extend([opcode::FREQ, counter]),
+        None => {}
+    }
     start.push(kind);
     put_length(&mut start, key.key.len() as u64);
     start.extend(key.key);
@@ -112,7 +123,8 @@ mod tests {
         let mut payload = b"\0\x05value".to_vec();
         append_footer(&mut payload, 11);
         let read = |mut input: &[u8]| {
-            let (key, mut items) = (DumpedKey { db: 3, key: b"k", expires_at: Some(7) }, 0);
+            let (key, mut items) =
+                (DumpedKey { db: 3, key: b"k", expires_at: Some(7), usage: None }, 0);
             let count = |_| {
                 items += 1;
                 Ok::<_, ReadError>(())

@@ -262,3 +262,27 @@ def test_a_redis_that_is_too_full_is_copied_with_its_hot_keys(start_redis, copy,
     report = copy(source, status=3)
     assert f"left out {3000 - target.dbsize()} keys" in report
     assert target.exists(*(f"key:{number}" for number in range(200))) == 200
+
+
+@pytest.mark.parametrize(
+    ("kind", "flags", "rules", "imports"),
+    [
+        ("redis", NO_DELAY, "+@all", 1),
+        ("redis", (), "+@all -psync -sync", 1),
+        ("node", (), "+@all -psync -sync", 2),  # with CLIENT NO-TOUCH, a scan does not disturb the source
+    ],
+)
+@pytest.mark.parametrize(("policy", "measure"), [("allkeys-lru", "idletime"), ("allkeys-lfu", "freq")])
+def test_import_keeps_the_order_of_use(request, copy, node, kind, flags, rules, imports, policy, measure):
+    source = request.getfixturevalue(f"start_{kind}")(*flags)
+    client, target = connect(source), connect(node)
+    for server in (client, target):
+        server.config_set("maxmemory-policy", policy, "lfu-decay-time", "0")
+    add_reader(source, rules)
+    client.set("original", "v")
+    for number, ttl in enumerate([0, 9_999_000] * 3, start=1):
+        call(source, "RESTORE", number, ttl, client.dump("original"), measure, 40 * number)
+    for _ in range(imports):
+        copy(source, *LOGIN, "--empty-first")
+        found = [target.object(measure, number) for number in range(1, 7)]
+        assert found == sorted(set(found))

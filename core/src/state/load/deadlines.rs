@@ -10,6 +10,8 @@
 
 use crate::base::cost::DUE_WORK_MAX;
 use crate::base::stamp::{NEVER, Now, UnixMillis, WallOffset};
+use crate::keyspace::Location;
+use crate::state::local::lru::lru_word;
 use crate::state::tables::load::{Load, LoadPhase, UnfinishedHash, current_load, put_load};
 use crate::state::{Replicated, State};
 use crate::types::value::Value;
@@ -88,7 +90,8 @@ fn restore_next(state: &mut State, load: &mut Load, from: u64) {
     load.postponed_from = key.map(|(entry, _)| entry.at);
     if let Some((entry, db)) = key {
         let location = state.keyspace.find_deadline(db, entry);
-        state.set_deadline(location, entry.at.saturating_sub(POSTPONE_MS));
+        let at = entry.at.saturating_sub(POSTPONE_MS);
+        without_use(state, location, |state| state.set_deadline(location, at));
     }
 }
 
@@ -98,10 +101,20 @@ fn restore_field(state: &mut State, hash: UnfinishedHash) -> Option<UnfinishedHa
     let fields = state.keyspace.item(location).record.value.as_ttl_hash()?;
     let (at, field) = fields.first_deadline_from(hash.postponed_from)?;
     let field = field.to_vec();
-    state.change(location, |value| {
-        let Value::Hash(hash) = value else { unreachable!("the type was checked above") };
-        hash.set_now(0);
-        (hash.set_deadline(&field, at.saturating_sub(POSTPONE_MS)), true)
+    without_use(state, location, |state| {
+        state.change(location, |value| {
+            let Value::Hash(hash) = value else { unreachable!("the type was checked above") };
+            hash.set_now(0);
+            (hash.set_deadline(&field, at.saturating_sub(POSTPONE_MS)), true)
+        });
     });
     Some(UnfinishedHash { postponed_from: at, ..hash })
+}
+
+/// Changes a key without counting that as a use. Every key with a TTL would otherwise seem to be used
+/// more recently than any key without one.
+fn without_use(state: &mut State, location: Location, change: impl FnOnce(&mut State)) {
+    let word = lru_word(state, location);
+    change(state);
+    state.keyspace.eviction_data(location).set_lru_word(word);
 }

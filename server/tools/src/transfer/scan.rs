@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
+use steadfast_core::state::load::KeyUsage;
 use steadfast_core::state::settings::DATABASES_MAX;
 use steadfast_server::redis_format::{DumpedKey, RdbItem, read_dump};
 use steadfast_server::resp::Frame;
@@ -22,6 +23,8 @@ const PIPELINE_BYTES_MAX: u64 = 1 << 20;
 const ASSUMED_KEY_BYTES: u64 = 32 << 10;
 /// The longest line that can announce a string.
 const HEADER_BYTES_MAX: u64 = 32;
+const IDLE_TIME: &str = "IDLETIME";
+const FREQUENCY: &str = "FREQ";
 /// The commands that list what a scan cannot copy, and the names of those things.
 const DEFINITIONS: [(&[&str], &str); 3] = [
     (&["FT._LIST"], "the definitions of search indexes"),
@@ -68,11 +71,17 @@ impl Databases {
 }
 
 /// Passes the keys and the function libraries of `source` to `feed`. Returns descriptions of the
-/// data that the user is not allowed to read.
-pub(super) fn scan(source: &Source, feed: &mut MergedFeed<'_>) -> Result<Vec<String>, SourceError> {
+/// data that the user is not allowed to read. `started` is when the import began.
+pub(super) fn scan(
+    source: &Source,
+    feed: &mut MergedFeed<'_>,
+    started: Instant,
+) -> Result<Vec<String>, SourceError> {
     let Databases { keys, denied } = Databases::query(source)?;
     let mut unread = Vec::from_iter(denied.map(|error| format!("any other databases ({error})")));
-    let mut scanner = Scanner { client: source.connect()?, feed, db: 0, support: None };
+    let mut scanner = Scanner { client: source.connect()?, feed, db: 0, support: None, started };
+    // DUMP would count as a use, and a repeated import would find the order of this scan.
+    scanner.client.call_if_allowed(&["CLIENT", "NO-TOUCH", "ON"])?;
     // Keys come first, so that the target is unchanged if the source refuses SCAN or DUMP.
     for db in keys.into_keys() {
         scanner.copy_database(db)?;
@@ -104,6 +113,8 @@ struct Support {
     memory_usage: bool,
     /// PEXPIRETIME needs Redis 7.
     expire_time: bool,
+    /// The subcommand of OBJECT that tells how a key is used. It depends on the eviction policy.
+    usage: Option<&'static str>,
 }
 
 struct Scanner<'a, 'b> {
@@ -112,6 +123,7 @@ struct Scanner<'a, 'b> {
     db: u64,
     /// `None` until there is a key to try the commands on.
     support: Option<Support>,
+    started: Instant,
 }
 
 impl Scanner<'_, '_> {
@@ -161,11 +173,18 @@ impl Scanner<'_, '_> {
         let mut allows = |args: &[&[u8]]| self.client.call_if_allowed(args).map(|it| it.is_some());
         let memory_usage = allows(&[b"MEMORY", b"USAGE", key])?;
         let expire_time = allows(&[b"PEXPIRETIME", key])?;
-        Ok(*self.support.insert(Support { memory_usage, expire_time }))
+        let mut usage = None;
+        for name in [IDLE_TIME, FREQUENCY] {
+            if usage.is_none() && allows(&[b"OBJECT", name.as_bytes(), key])? {
+                usage = Some(name);
+            }
+        }
+        Ok(*self.support.insert(Support { memory_usage, expire_time, usage }))
     }
 
     /// Reads keys in one pipeline. Leaves out those that have been deleted since SCAN listed them.
     fn copy_keys(&mut self, keys: &[&[u8]], support: Support) -> Result<(), SourceError> {
+        let usages = self.usages(keys, support)?;
         let (expiry_command, base_ms) = if support.expire_time {
             ("PEXPIRETIME", 0)
         } else {
@@ -173,7 +192,7 @@ impl Scanner<'_, '_> {
         };
         let names = [expiry_command.as_bytes(), b"DUMP"];
         self.client.send(keys.iter().flat_map(|key| names.map(|name| [name, key])))?;
-        for key in keys {
+        for (key, usage) in keys.iter().zip(usages) {
             let Frame::Int(expiry) = self.client.receive(expiry_command)? else {
                 return Err(SourceError::unexpected_reply(expiry_command));
             };
@@ -182,10 +201,31 @@ impl Scanner<'_, '_> {
             let input = self.client.raw();
             // A key that was created between the two commands has an unknown expiry time.
             let push = |item| if expiry == -2 { Ok(()) } else { self.feed.push_item(item) };
-            read_dump(DumpedKey { db: self.db, key, expires_at }, input, bytes, push)?;
+            read_dump(DumpedKey { db: self.db, key, expires_at, usage }, input, bytes, push)?;
             input.read_exact(&mut [0; 2])?; // CRLF
         }
         Ok(())
+    }
+
+    /// Asks how recently or how often each key was used.
+    fn usages(
+        &mut self,
+        keys: &[&[u8]],
+        support: Support,
+    ) -> Result<Vec<Option<KeyUsage>>, SourceError> {
+        let Some(name) = support.usage else { return Ok(vec![None; keys.len()]) };
+        self.client.send(keys.iter().map(|key| [b"OBJECT", name.as_bytes(), key]))?;
+        // The target adds the time since the start of the load, as for the keys of a file.
+        let elapsed = self.started.elapsed().as_secs();
+        let usage = |number: u64| match name {
+            IDLE_TIME => KeyUsage::Idle(number.saturating_sub(elapsed)),
+            _ => KeyUsage::Frequency(number.try_into().unwrap_or(u8::MAX)),
+        };
+        let receive = |_| match self.client.receive("OBJECT") {
+            Err(SourceError::Refused { .. }) => Ok(None), // the policy may have changed
+            reply => Ok(unsigned(&reply?).map(usage)),
+        };
+        keys.iter().map(receive).collect()
     }
 
     /// Reads the first line of a reply to DUMP. Returns `None` if the key does not exist.

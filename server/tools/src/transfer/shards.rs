@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Instant;
 
 use steadfast_server::import::ImportError;
 use steadfast_server::import::feed::{Feed, FeedError};
@@ -92,11 +93,12 @@ impl Shards {
     /// Passes the current data of all shards to `feed`.
     pub(super) fn copy(&self, feed: &mut Feed) -> Result<CopyReport, FeedError> {
         let (mut feed, mut report) = (MergedFeed::new(feed), CopyReport::default());
+        let started = Instant::now();
         self.try_for_each(|source| {
             if !read_snapshot(source, &mut feed)? {
                 feed.notice(format!("reading {} with SCAN and DUMP", source.address()))?;
                 report.has_scanned = true;
-                report.unread.extend(scan(source, &mut feed)?);
+                report.unread.extend(scan(source, &mut feed, started)?);
             }
             Ok(())
         })?;
