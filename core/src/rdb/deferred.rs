@@ -5,9 +5,9 @@
 
 use alloc::vec::Vec;
 
-use super::rdb_type;
 use super::stream::{put_entries, put_metadata};
 use super::write::{put_length, put_string};
+use super::{FieldTtlFormat, rdb_type};
 use crate::base::stamp::{Now, UnixMillis};
 use crate::types::packed::{PackedIter, put_entry};
 use crate::types::{SortedTree, Stream, StreamId, split_entry};
@@ -24,6 +24,7 @@ pub struct DeferredValue {
     metadata: Metadata,
     /// The time of the snapshot, used to convert deadlines from log time to wall time.
     now: Now,
+    format: FieldTtlFormat,
     elements: usize,
     block_count: u64,
     /// The block being filled, and its element count.
@@ -46,10 +47,15 @@ fn deadline(bytes: &[u8]) -> Option<u64> {
 }
 
 impl DeferredValue {
-    /// Replaces the time that converts the deadlines of a hash. `now_for` gets the earliest one.
-    pub(crate) fn set_now_of_hash(&mut self, now_for: impl FnOnce(u64) -> Now) {
+    /// Sets how the deadlines of a hash are written. `now_for` gets the earliest one, and returns the
+    /// time that converts them.
+    pub(crate) fn prepare_hash(
+        &mut self,
+        format: FieldTtlFormat,
+        now_for: impl FnOnce(u64) -> Now,
+    ) {
         if let Metadata::Hash { earliest, .. } = self.metadata {
-            self.now = now_for(earliest);
+            (self.now, self.format) = (now_for(earliest), format);
         }
     }
 
@@ -64,6 +70,7 @@ impl DeferredValue {
         Self {
             metadata,
             now,
+            format: FieldTtlFormat::default(),
             elements: 0,
             block_count: 0,
             open: (Vec::new(), 0),
@@ -128,10 +135,8 @@ impl DeferredValue {
                 put_length(out, self.elements as u64);
             }
             Metadata::Hash { earliest, expired, .. } => {
-                out.push(rdb_type::HASH_METADATA);
                 let earliest = self.now.wall_offset.to_wall(UnixMillis(earliest));
-                out.extend_from_slice(&earliest.to_le_bytes());
-                put_length(out, (self.elements - expired) as u64);
+                self.format.put_header(out, earliest, self.elements - expired);
             }
         }
         true
@@ -153,13 +158,12 @@ impl DeferredValue {
             Metadata::Hash { deadlines, earliest, .. } => elements.iter().all(|entry| {
                 let Some((field, value)) = split_entry(entry) else { return false };
                 let at = deadlines.value_of(field).and_then(deadline);
-                if at.is_none_or(|at| at > self.now.time.0) {
-                    if *earliest != u64::MAX {
-                        let wall = |at| self.now.wall_offset.to_wall(UnixMillis(at));
-                        put_length(out, at.map_or(0, |at| wall(at) - wall(*earliest) + 1));
-                    }
+                if *earliest == u64::MAX {
                     put_string(out, field);
                     put_string(out, value);
+                } else if at.is_none_or(|at| at > self.now.time.0) {
+                    let wall = |at| self.now.wall_offset.to_wall(UnixMillis(at));
+                    self.format.put_field(out, wall(*earliest), (field, value), at.map(wall));
                 }
                 true
             }),

@@ -5,12 +5,14 @@
 //! * `read` accepts everything that Redis up to 7.4 writes. Its input is untrusted, so it must
 //!   never panic or allocate memory based on a declared length alone.
 //! * `write` produces output that Redis 7.0 can read, except for hashes with field deadlines, which
-//!   need 7.4, and JSON documents (`json`). `parts` and `deferred` write a large value in chunks.
+//!   need 7.4 (`field_ttl`), and JSON documents (`json`). `parts` and `deferred` write a large value
+//!   in chunks.
 //! * `stream`, `listpack`, `ziplist`, `lzf` and `crc64` implement the nested encodings, and
 //!   `libraries` the payload of FUNCTION DUMP.
 
 mod crc64;
 mod deferred;
+mod field_ttl;
 mod json;
 pub(crate) mod libraries;
 mod listpack;
@@ -26,6 +28,7 @@ use alloc::vec::Vec;
 
 pub use crc64::crc64;
 pub use deferred::DeferredValue;
+pub use field_ttl::FieldTtlFormat;
 pub use json::is_json_module_type;
 pub use lzf::expand_lzf;
 pub use write::put_length;
@@ -73,7 +76,8 @@ mod rdb_type {
     pub(super) const SET_LISTPACK: u8 = 20;
     /// Adds each consumer's last active time.
     pub(super) const STREAM_LISTPACKS_3: u8 = 21;
-    /// Hashes whose fields may have deadlines.
+    /// Hashes whose fields may have deadlines. The first type is valid only in a file of Valkey.
+    pub(super) const VALKEY_HASH: u8 = 22;
     pub(super) const HASH_METADATA: u8 = 24;
     pub(super) const HASH_LISTPACK_EX: u8 = 25;
 }

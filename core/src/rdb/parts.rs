@@ -4,8 +4,8 @@
 
 use alloc::vec::Vec;
 
-use super::rdb_type;
-use super::write::{put_length, put_string, put_value};
+use super::write::{put_hash, put_length, put_string, put_value};
+use super::{FieldTtlFormat, rdb_type};
 use crate::base::stamp::Now;
 use crate::entry::SEMANTICS_LEVEL;
 use crate::types::value::{Value, tag};
@@ -28,10 +28,14 @@ pub(crate) fn header(tag: u8, length: usize) -> Option<Vec<u8>> {
 }
 
 /// Encodes the type and the contents of a value that is not split.
-pub(crate) fn whole(value: &Value, now: Now) -> Vec<u8> {
+pub(crate) fn whole(value: &Value, now: Now, format: FieldTtlFormat) -> Vec<u8> {
     const HEADER_BYTES_MAX: usize = 10;
     let mut out = Vec::with_capacity(HEADER_BYTES_MAX + value.as_string().map_or(0, <[u8]>::len));
-    put_value(&mut out, value, now, SEMANTICS_LEVEL);
+    if let Value::Hash(hash) = value {
+        put_hash(&mut out, hash, now, format);
+    } else {
+        put_value(&mut out, value, now, SEMANTICS_LEVEL);
+    }
     out
 }
 

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::json::put_json;
 use super::stream::put_stream;
-use super::{NODE_PACKED, listpack, rdb_type};
+use super::{FieldTtlFormat, NODE_PACKED, listpack, rdb_type};
 use crate::base::number::parse_int;
 use crate::base::stamp::{NEVER, Now, UnixMillis};
 use crate::level_1::print_score_at;
@@ -21,7 +21,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 10;
 pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now, level: u32) {
     match value {
         Value::List(list) => put_list(out, list),
-        Value::Hash(hash) => put_hash(out, hash, now),
+        Value::Hash(hash) => put_hash(out, hash, now, FieldTtlFormat::Redis),
         Value::Set(set) => put_set(out, set),
         Value::Zset(zset) => put_zset(out, zset, level),
         Value::Stream(stream) => put_stream(out, stream, now.wall_offset, false),
@@ -53,21 +53,17 @@ fn put_list(out: &mut Vec<u8>, list: &List) {
     out.append(&mut nodes);
 }
 
-fn put_hash(out: &mut Vec<u8>, hash: &Hash, now: Now) {
+pub(super) fn put_hash(out: &mut Vec<u8>, hash: &Hash, now: Now, format: FieldTtlFormat) {
     if let HashRepr::WithTtl(timed) = hash.repr()
         && let Some(first) = timed.earliest_deadline()
     {
         let wall = |at| now.wall_offset.to_wall(UnixMillis(at));
         let first = wall(first);
-        out.push(rdb_type::HASH_METADATA);
-        out.extend_from_slice(&first.to_le_bytes());
         let unexpired = HashRef::WithTtl(timed, now.time.0);
-        put_length(out, unexpired.len() as u64);
+        format.put_header(out, first, unexpired.len());
         for (field, value) in unexpired.iter() {
             let at = unexpired.deadline(field).filter(|at| *at != NEVER);
-            put_length(out, at.map_or(0, |at| wall(at) - first + 1));
-            put_string(out, field);
-            put_string(out, value);
+            format.put_field(out, first, (field, value), at.map(wall));
         }
     } else if hash.is_small() {
         let mut pairs = listpack::ListpackWriter::new();

@@ -25,7 +25,7 @@ use crate::commands::TABLE;
 use crate::entry::SEMANTICS_LEVEL;
 use crate::keyspace::STAGING_DB;
 use crate::keyspace::tombstones::Tombstones;
-use crate::rdb::{self, DeferredValue};
+use crate::rdb::{self, DeferredValue, FieldTtlFormat};
 use crate::script::functions::Library;
 use crate::script::sha1_hex;
 use crate::state::gateways::{DropReason, Gateway, GatewayState};
@@ -166,6 +166,13 @@ impl SnapshotDecoder {
     pub fn for_dump() -> Self {
         let items = ItemSink { dumped: Some(Vec::new()), ..ItemSink::default() };
         Self { items, ..Self::default() }
+    }
+
+    /// Sets how a dump encodes the hashes whose fields have deadlines.
+    #[must_use]
+    pub const fn with_field_ttl_format(mut self, format: FieldTtlFormat) -> Self {
+        self.items.field_ttl_format = format;
+        self
     }
 
     /// Creates a decoder that converts a snapshot which `steadfast recover` of version 0.1.0 has
@@ -418,7 +425,7 @@ fn row_section(items: &mut ItemSink, body: &mut SectionReader<'_>) -> Result<(),
     let (deadline, length) = (body.u64()?, body.number(4)? as usize);
     let key = body.read_bytes(length)?;
     let mut row = Row { deadline, value: Arc::new(body.0.to_vec()) };
-    let ItemSink { state, dumped, jobs, old } = items;
+    let ItemSink { state, dumped, jobs, old, .. } = items;
     if let Some(old) = old {
         let Some(converted) = old.convert_row(state, (table, key, row))? else { return Ok(()) };
         row = converted;
@@ -485,6 +492,7 @@ struct ItemSink {
     state: Replicated,
     /// The decoded keys in dump mode. They are returned to the caller instead of being stored.
     dumped: Option<Vec<DumpedKey>>,
+    field_ttl_format: FieldTtlFormat,
     /// In dump mode, the pending jobs.
     jobs: UnwrittenJobs,
     /// Set if the snapshot is from version 0.1.0.
@@ -561,7 +569,8 @@ impl ItemSink {
         let now = PostponedDeadlines::of(&self.state).now_for(field.map_or(NEVER, |(at, _)| at));
         if record.as_ref().is_live(now.time.0) && db != STAGING_DB {
             let role = record.role.map_or(0, KeyRole::byte);
-            let (key, payload) = (key.to_vec(), rdb::parts::whole(&record.value, now));
+            let payload = rdb::parts::whole(&record.value, now, self.field_ttl_format);
+            let key = key.to_vec();
             dumped.push(DumpedKey { db, key, expires_at, role, payload, part: DumpedPart::Whole });
         }
         true
@@ -610,7 +619,8 @@ impl PartialItem {
             let blocks = deferred.iter_mut().flat_map(|value| value.take_blocks(is_complete));
             parts.extend(blocks.map(|block| (block, DumpedPart::Block)));
             if let Some(mut value) = deferred.take_if(|_| is_complete) {
-                value.set_now_of_hash(|at| PostponedDeadlines::of(&items.state).now_for(at));
+                let now_for = |at| PostponedDeadlines::of(&items.state).now_for(at);
+                value.prepare_hash(items.field_ttl_format, now_for);
                 parts.push((Vec::new(), DumpedPart::Deferred(value)));
             }
         } else {

@@ -103,7 +103,7 @@ impl JsonKeys {
 }
 
 impl SnapshotConverter {
-    /// Creates a converter whose output can be loaded by the Redis releases in `compatibility`. The
+    /// Creates a converter whose output can be loaded by the servers in `compatibility`. The
     /// temporary files are created in `dir` on demand. If `dir` is `None`, everything is buffered
     /// in memory.
     pub(crate) fn new(
@@ -112,7 +112,8 @@ impl SnapshotConverter {
         dir: Option<&Path>,
     ) -> Self {
         Self {
-            snapshot: SnapshotDecoder::for_dump(),
+            snapshot: SnapshotDecoder::for_dump()
+                .with_field_ttl_format(compatibility.field_ttl_format()),
             kind,
             compatibility,
             file: None,
@@ -257,6 +258,8 @@ impl SnapshotConverter {
 pub struct ExportOptions<'a> {
     /// Whether to leave out JSON keys, which Redis loads only with its JSON module.
     pub skips_json: bool,
+    /// The servers that must load the file. By default, these are the most releases of Redis.
+    pub compatibility: Option<RdbCompatibility>,
     /// The directory for temporary files. Without one, large values are buffered in memory.
     pub temporary_dir: Option<&'a Path>,
 }
@@ -288,7 +291,7 @@ pub fn export_state(
     mut out: &mut dyn Write,
     on_progress: &dyn Fn(u64),
 ) -> io::Result<ExportedKeys> {
-    let compatibility = RdbCompatibility::of(machine);
+    let compatibility = options.compatibility.unwrap_or_else(|| RdbCompatibility::of(machine));
     let mut converter =
         SnapshotConverter::new(RdbFileKind::Backup, compatibility, options.temporary_dir);
     converter.json.are_skipped = options.skips_json;

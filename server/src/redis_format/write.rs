@@ -5,7 +5,7 @@ use steadfast_core::acl::Users;
 use steadfast_core::base::quoting::quoted;
 
 use steadfast_core::machine::StateMachine;
-use steadfast_core::rdb::{crc64, put_length};
+use steadfast_core::rdb::{FieldTtlFormat, crc64, put_length};
 use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
@@ -15,9 +15,6 @@ use super::rdb::{
 };
 use super::shard::ShardSlots;
 
-/// The RDB version of Redis 7.0. Hashes with field TTLs need the version of Redis 7.4.
-const VERSION: u16 = 10;
-const VERSION_FIELD_TTL: u16 = 12;
 /// The RDB type of a hash with field TTLs.
 const HASH_WITH_FIELD_TTL: u8 = 24;
 
@@ -26,14 +23,16 @@ pub(crate) fn acl_line(name: &[u8], rules: &[Vec<u8>]) -> Vec<u8> {
     [&b"user "[..], name, b" ", &rules.join(&b' ')].concat()
 }
 
-/// The oldest Redis release that can load a file. Hashes with field TTLs need Redis 7.4, and the
-/// header must declare the version up front.
+/// The servers that can load a file. Hashes with field TTLs need either Redis 7.4 or Valkey 9, and
+/// the header must declare the version up front.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RdbCompatibility {
-    /// Redis 7.0 and later.
+    /// Redis 7.0 and later, and Valkey.
     Redis70,
     /// Redis 7.4 and later.
     Redis74,
+    /// Valkey 9.0 and later.
+    Valkey90,
 }
 
 impl RdbCompatibility {
@@ -41,6 +40,24 @@ impl RdbCompatibility {
     pub fn of(state: &StateMachine) -> Self {
         let is_plain = state.databases_in_use().all(|db| state.database_stats(db).subexpiry == 0);
         if is_plain { Self::Redis70 } else { Self::Redis74 }
+    }
+
+    /// Returns the compatibility with which Valkey can load the same data.
+    #[must_use]
+    pub const fn for_valkey(self) -> Self {
+        if matches!(self, Self::Redis70) { self } else { Self::Valkey90 }
+    }
+
+    const fn header(self) -> &'static [u8] {
+        match self {
+            Self::Redis70 => b"REDIS0010",
+            Self::Redis74 => b"REDIS0012",
+            Self::Valkey90 => b"VALKEY080",
+        }
+    }
+
+    pub(super) const fn field_ttl_format(self) -> FieldTtlFormat {
+        if matches!(self, Self::Valkey90) { FieldTtlFormat::Valkey } else { FieldTtlFormat::Redis }
     }
 }
 
@@ -73,9 +90,7 @@ impl RdbWriter {
     /// milliseconds.
     pub fn new(compatibility: RdbCompatibility, now_ms: u64, out: &mut Vec<u8>) -> Self {
         let mut writer = Self { compatibility, checksum: 0, db: None, keys: 0 };
-        let version =
-            if compatibility == RdbCompatibility::Redis70 { VERSION } else { VERSION_FIELD_TTL };
-        writer.put(format!("REDIS{version:04}").as_bytes(), out);
+        writer.put(compatibility.header(), out);
         let seconds = (now_ms / 1000).to_string();
         for (name, value) in [("redis-ver", "7.4.0"), ("redis-bits", "64"), ("ctime", &seconds)] {
             writer.aux_field(name, value.as_bytes(), out);

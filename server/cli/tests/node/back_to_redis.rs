@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::harness::{Node, TempDir, free_port, query, steadfast, wait_for};
+use crate::harness::{Client, Node, TempDir, free_port, query, steadfast, wait_for};
 use crate::migration::rdb;
 use crate::rdb_saves::{assert_replies, contains};
+use crate::reference::Redis;
 use crate::three_nodes::Cluster;
 
 const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
@@ -125,4 +126,60 @@ fn export_reports_json_keys_and_can_leave_them_out() {
         let replies = [("DBSIZE", keys), ("GET a", "1"), ("SELECT 17", "OK"), ("GET z", "1")];
         assert_replies(&mut loaded.client(), &replies);
     }
+}
+
+/// Exports hashes with field TTLs for Valkey. The large one spans several sections of a snapshot.
+fn export_for_valkey() -> TempDir {
+    let (dir, target) = (TempDir::new(), TempDir::new());
+    let mut node = Node::start(dir.path(), &[]);
+    let mut client = node.client();
+    let fill = "for i=1,3000 do redis.call('HSET','large',i,string.rep('x',999)) end";
+    client.call(&["EVAL", fill, "0"]).expect("the node is serving");
+    for line in [
+        "HSET small a 1 b two c 3",
+        "HPEXPIREAT small 4102444800000 FIELDS 1 a",
+        "HPEXPIREAT small 4102444800007 FIELDS 1 c",
+        "HPEXPIREAT large 4102444800001 FIELDS 2 1 3000",
+        "PEXPIREAT small 4102444800009",
+        "HSET plain f v",
+        "XADD stream 1-1 f v",
+        "XGROUP CREATE stream group 0",
+        "SET lock me NX EX 9000",
+    ] {
+        assert!(!query(&mut client, line).starts_with('-'), "{line}");
+    }
+    node.kill();
+    let export = |name: &str, flags: &[&str]| {
+        let (file, dir) = (target.path().join(name), dir.path().display().to_string());
+        run(&[&["export", &file.display().to_string(), "--dir", &dir], flags].concat())
+    };
+    assert!(export("redis.rdb", &[]).contains("export again with --valkey"));
+    assert!(export("dump.rdb", &["--valkey"]).contains("for Valkey 9.0 and later"));
+    target
+}
+
+fn assert_exported_for_valkey(client: &mut Client) {
+    let replies = [
+        ("DBSIZE", "5"),
+        ("HMGET small a b c", "[1 two 3]"),
+        ("HPEXPIRETIME small FIELDS 3 a b c", "[4102444800000 -1 4102444800007]"),
+        ("PEXPIRETIME small", "4102444800009"),
+        ("HLEN large", "3000"),
+        ("HPEXPIRETIME large FIELDS 3 1 2 3000", "[4102444800001 -1 4102444800001]"),
+    ];
+    assert_replies(client, &replies);
+}
+
+#[test]
+fn export_for_valkey_can_be_imported_again() {
+    let dir = export_for_valkey();
+    assert!(fs::read(dir.path().join("dump.rdb")).is_ok_and(|it| it.starts_with(b"VALKEY080")));
+    assert_exported_for_valkey(&mut Node::start(dir.path(), &[]).client());
+}
+
+#[test]
+#[ignore = "needs Valkey 9.1"]
+fn valkey_loads_an_export_with_field_ttls() {
+    let dir = export_for_valkey();
+    assert_exported_for_valkey(&mut Redis::start("STEADFAST_VALKEY_9_1", &dir, &[]).client());
 }

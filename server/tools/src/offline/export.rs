@@ -43,9 +43,17 @@ pub(crate) struct ExportArgs {
     /// Leave out JSON keys, so that a Redis without the JSON module can load the file.
     #[arg(long)]
     skip_json: bool,
+    /// Write the file for Valkey instead of Redis. They differ only if hash fields have TTLs.
+    #[arg(long)]
+    valkey: bool,
 }
 
 impl ExportArgs {
+    fn compatibility(&self, machine: &StateMachine) -> RdbCompatibility {
+        let redis = RdbCompatibility::of(machine);
+        if self.valkey { redis.for_valkey() } else { redis }
+    }
+
     /// Returns the directory of the RDB file, which also holds the temporary files.
     fn output_dir(&self) -> &Path {
         self.file
@@ -115,15 +123,22 @@ fn export(args: &ExportArgs) -> Result<String, ExportError> {
 /// Describes what the file has, what it lacks, and what Redis needs to load it.
 fn summary(machine: &StateMachine, args: &ExportArgs, keys: ExportedKeys, note: &str) -> String {
     let (ExportedKeys { written, json }, file) = (keys, args.file.display());
-    let version = match RdbCompatibility::of(machine) {
-        RdbCompatibility::Redis70 => "7.0",
-        RdbCompatibility::Redis74 => "7.4",
+    let compatibility = args.compatibility(machine);
+    let server = match compatibility {
+        RdbCompatibility::Redis70 if args.valkey => "Valkey 7.2",
+        RdbCompatibility::Redis70 => "Redis 7.0",
+        RdbCompatibility::Redis74 => "Redis 7.4",
+        RdbCompatibility::Valkey90 => "Valkey 9.0",
     };
     let needs_module = json > 0 && !args.skip_json;
     let module = if needs_module { " with the JSON module" } else { "" };
-    let mut lines = vec![format!(
-        "wrote {written} keys to {file}, for Redis {version} and later{module}{note}"
-    )];
+    let mut lines =
+        vec![format!("wrote {written} keys to {file}, for {server} and later{module}{note}")];
+    if compatibility == RdbCompatibility::Redis74 {
+        let text = "note: Valkey cannot load this file, because hash fields have TTLs. For Valkey, \
+                    export again with --valkey";
+        lines.push(text.to_owned());
+    }
     if needs_module {
         lines.push(format!(
             "warning: plain Redis, such as redis:7-alpine, cannot load this file, because it has \
@@ -187,8 +202,11 @@ fn load_state(dir: &Path) -> Result<(StateMachine, String), ExportError> {
 fn write(machine: &StateMachine, args: &ExportArgs, path: &Path) -> io::Result<ExportedKeys> {
     let total = machine.databases_in_use().map(|db| machine.database_stats(db).keys).sum();
     let progress = Progress::start("exporting", Unit::Items("keys"), Some(total));
-    let options =
-        ExportOptions { skips_json: args.skip_json, temporary_dir: Some(args.output_dir()) };
+    let options = ExportOptions {
+        skips_json: args.skip_json,
+        compatibility: Some(args.compatibility(machine)),
+        temporary_dir: Some(args.output_dir()),
+    };
     let mut out = BufWriter::new(create_private_file(path)?);
     let written = export_state(machine, options, &mut out, &|keys| progress.set_done(keys))?;
     out.into_inner()?.sync_all()?;
