@@ -52,6 +52,17 @@ pub const fn omits_client_names(level: u32) -> bool {
     level == FIRST_LEVEL
 }
 
+/// Whether an undo knows only the declared keys of the writes during its load. It then takes no
+/// removed elements, and merges a hash or a set only on request.
+pub(crate) const fn records_declared_keys(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
+/// Whether a load has no name, and each one that begins forgets an interrupted one.
+pub(crate) const fn forgets_interrupted_loads(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
 /// A blocking pop marks at most this many of its keys as queues.
 pub(crate) const RECORDED_QUEUES_MAX: usize = 256;
 

@@ -505,6 +505,8 @@ pub enum Canary {
     UndoOverwrites,
     /// An undo brings back a key that was deleted while it ran.
     UndoMissesDeletion,
+    /// An undo brings back an element that was removed by name.
+    UndoMissesRemoval,
     /// A load stores keys that do not fit, so that other keys are evicted.
     LoadIgnoresLimit,
     /// The client that runs a load is not told of evictions.

@@ -25,11 +25,9 @@ mod set;
 mod stream;
 mod string;
 mod table;
-mod written_keys;
 mod zset;
 
 pub use hash::ttl::FIELD_DEADLINE_MAX;
 pub use server::in_script::REDIS_VERSION;
 pub(crate) use table::CALLABLE;
 pub use table::{FAMILIES, TABLE, lookup, resolve};
-pub use written_keys::written_keys;

@@ -76,7 +76,7 @@ impl Executor<'_> {
                         };
                         self.take_cancelled();
                         self.sink.set_current_request(Some(&placeholder));
-                        self.sink.should_skip(&placeholder);
+                        self.sink.should_skip(&placeholder, self.state);
                         self.sink.set_current_request(None);
                         Outcome::Reply(Reply::Error(REQUEST_TOO_LARGE))
                     }
@@ -146,7 +146,7 @@ impl Executor<'_> {
                 self.sink.set_current_request(Some(request));
                 let source = source(proposal, request, position);
                 let context = RequestContext::new(request, self.rng.next(), is_local, source);
-                if self.sink.should_skip(request) {
+                if self.sink.should_skip(request, self.state) {
                     // the request's seed has already been generated, so skipping it does not change
                     // later seeds
                     skip_request(self.state, request);

@@ -4,7 +4,6 @@ use super::StateMachine;
 use crate::state::eviction::EvictedNames;
 use crate::state::local::stats::{LookupCounts, Statistics};
 use crate::state::tables::TableId;
-use crate::state::tables::feeds::holds_data;
 use crate::txn::DatabaseStats;
 use crate::types::value::KEY_OVERHEAD_BYTES;
 
@@ -43,16 +42,6 @@ impl StateMachine {
     /// Returns the statistics of one database, for INFO.
     pub fn database_stats(&self, db: usize) -> DatabaseStats {
         DatabaseStats::of(self.state.keyspace.db(db), self.state.stamp.time)
-    }
-
-    /// Returns the digest of the keys of one database.
-    pub fn database_digest(&self, db: usize) -> u128 {
-        self.state.keyspace.db(db).digest()
-    }
-
-    /// Returns whether a database has any key besides feeds whose only entry records a flush.
-    pub fn holds_data(&self, db: usize) -> bool {
-        holds_data(&self.state, db)
     }
 
     /// A running estimate of the work that commands have done on this replica, in script

@@ -10,6 +10,7 @@ use super::pops::end_all_pops;
 use super::{Sink, StateMachine};
 use crate::base::stamp::Stamp;
 use crate::snapshot::{self, SnapshotDecoder, SnapshotError};
+use crate::state::load::RecordedWrite;
 use crate::state::scrub::Corruption;
 use crate::state::tables::TableId;
 use crate::state::tables::jobs::sort_for_return;
@@ -18,6 +19,12 @@ impl StateMachine {
     /// Encodes the whole state in a single call, passing each chunk to `emit`.
     pub fn snapshot(&self, emit: &mut dyn FnMut(Vec<u8>)) {
         snapshot::encode(&self.state, emit);
+    }
+
+    /// Returns the effects of the entries since the last call. The first call starts the recording.
+    pub fn take_writes(&mut self) -> Vec<RecordedWrite> {
+        self.state.local.writes.begin_replay();
+        self.state.local.writes.take()
     }
 
     /// Restores a whole snapshot in a single call. Use [`SnapshotDecoder`] to restore

@@ -103,7 +103,7 @@ pub trait Sink {
     /// Called before each request from any gateway. Returning true skips the request. Only offline
     /// recovery may do this, because a replica that skipped a request would diverge from the
     /// others.
-    fn should_skip(&mut self, _request: &Request<'_>) -> bool {
+    fn should_skip(&mut self, _request: &Request<'_>, _state: &State) -> bool {
         false
     }
     /// Called after a local client's command has run, but before the reply to that command or its

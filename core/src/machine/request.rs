@@ -30,8 +30,9 @@ use crate::base::coverage::{self, Mark};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::base::rng::Rng;
-use crate::commands::{lookup, resolve, written_keys};
+use crate::commands::{lookup, resolve};
 use crate::entry::{self, Call, Request, RequestBody, Transaction, UnblockMode};
+use crate::level_1;
 use crate::shard::Rejection;
 use crate::spec::CommandSpec;
 use crate::state::State;
@@ -41,6 +42,7 @@ use crate::state::tables::sessions::{RequestResult, result_of};
 use crate::state::tables::suspended_clients::has_suspended_scripts;
 use crate::state::users::{authorize, has_revoked_password, needs_acl_check};
 use crate::state::waiters::Waiter;
+use crate::txn::written_keys::level_1_writes;
 use crate::txn::{Blocking, Handler, Wait};
 
 /// The status of one command after it has run.
@@ -311,6 +313,8 @@ impl Executor<'_> {
         };
         let mut outcome = if is_read {
             self.run_read(invocation, argv, *read_bytes)
+        } else if later_writes::is_recording(self.state) {
+            self.run_during_undo(invocation, argv)?
         } else {
             run_handler(self.state, invocation, argv, self.sandbox, self.sink)?
         };
@@ -319,10 +323,6 @@ impl Executor<'_> {
         }
         if outcome.is_err() && self.state.budget().is_exceeded() {
             return Err(AbortReason::OutOfMemory);
-        }
-        if !is_read && later_writes::is_recording(self.state) {
-            let mut writes = written_keys(spec, argv, self.state.stamp.wall_ms());
-            later_writes::record(self.state, db, &mut writes).or(Err(AbortReason::OutOfMemory))?;
         }
         let outcome = outcome.unwrap_or_else(|error| Blocking::Done(Reply::Error(error)));
         report_command(
@@ -343,6 +343,30 @@ impl Executor<'_> {
             self.state.budget().try_reserve(reply.allocated_bytes());
         }
         Ok(CallStatus::Replied(reply))
+    }
+
+    /// Runs a write, and adds its effects to the record of the running undo.
+    #[cold]
+    fn run_during_undo(
+        &mut self,
+        invocation: Invocation<'_>,
+        argv: &[&[u8]],
+    ) -> Result<Result<Blocking>, AbortReason> {
+        let start = self.state.local.writes.begin_command();
+        let outcome = run_handler(self.state, invocation, argv, self.sandbox, self.sink);
+        let effects = self.state.local.writes.end_command(start);
+        let outcome = outcome?;
+        let is_rolled_back = outcome.is_err() && self.state.budget().is_exceeded();
+        if !is_rolled_back && later_writes::is_recording(self.state) {
+            let recorded = if level_1::records_declared_keys(self.state.level) {
+                let mut writes = level_1_writes(invocation.spec, argv, self.state.stamp.wall_ms());
+                later_writes::record_declared(self.state, invocation.db, &mut writes)
+            } else {
+                later_writes::record(self.state, &effects)
+            };
+            recorded.or(Err(AbortReason::OutOfMemory))?;
+        }
+        Ok(outcome)
     }
 
     /// Runs a read that is part of a request. Other replicas may skip the read, so a failure must

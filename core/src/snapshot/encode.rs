@@ -80,7 +80,7 @@ struct DatabaseView<'a> {
 }
 
 /// Encodes the whole current state in one call.
-pub(crate) fn encode(state: &Replicated, emit: &mut dyn FnMut(Vec<u8>)) {
+pub fn encode(state: &Replicated, emit: &mut dyn FnMut(Vec<u8>)) {
     let mut encoding = SnapshotEncoder::new(state);
     while !encoding.is_finished {
         let chunk = encoding.step(CHUNK_BYTES, |db| {

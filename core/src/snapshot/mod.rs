@@ -31,7 +31,8 @@ mod value;
 mod version_0_1;
 
 pub use decode::{DumpedKey, DumpedPart, SnapshotDecoder};
-pub(crate) use encode::{SnapshotEncoder, encode};
+pub(crate) use encode::SnapshotEncoder;
+pub use encode::encode;
 
 const MAGIC: &[u8; 7] = b"SFSTATE";
 const VERSION: u8 = 12;

@@ -8,10 +8,10 @@ use super::gateways::Gateways;
 use super::notify::check_matching_work;
 use super::pubsub::{Subscriber, Subscriptions, push_message};
 use super::tables::batches::used_databases;
-use super::tables::feeds::{all_feeds, has_feeds};
+use super::tables::feeds::{all_feeds, has_feeds, holds_data};
 use super::tables::indexes::due_backfills;
 use super::tables::jobs::{jobs_of, pending_jobs};
-use super::tables::load::{LoadPhase, current_load};
+use super::tables::load::{LoadPhase, NameRow, current_load};
 use crate::base::cost::Work;
 use crate::base::error::Result;
 use crate::base::glob;
@@ -187,9 +187,25 @@ impl Replicated {
             .collect())
     }
 
+    /// Returns the digest of the keys of one database.
+    pub fn database_digest(&self, db: usize) -> u128 {
+        self.keyspace.db(db).digest()
+    }
+
+    /// Returns whether a database has any key besides feeds whose only entry records a flush.
+    pub fn holds_data(&self, db: usize) -> bool {
+        holds_data(self, db)
+    }
+
+    /// Returns whether a field of some hash has a deadline.
+    pub fn has_field_ttls(&self) -> bool {
+        self.databases_in_use().any(|db| self.keyspace.db(db).deadlines().field_count() > 0)
+    }
+
     /// Returns the phase of the restore or import that is running or was interrupted, if any.
     pub fn load_phase(&self) -> Option<LoadPhase> {
-        current_load(self).map(|load| load.phase)
+        let earlier = || NameRow::Interrupted.get(self).map(|_| LoadPhase::Interrupted);
+        current_load(self).map(|load| load.phase).or_else(earlier)
     }
 
     /// Returns whether a search index has yet to add some of the existing keys.

@@ -7,10 +7,11 @@ use crate::entry::Principal;
 use crate::spec::local_commands::ACL_SETUSER;
 use crate::state::load::deadlines::PostponedDeadlines;
 use crate::state::load::keys::KeyLoader;
-use crate::state::load::{self, LoadOption, LoadPhase, LoadRoom};
+use crate::state::load::{self, LoadOption, LoadPhase, LoadRoom, RecordedWrite};
 use crate::state::tables::load::{Load, current_load};
 use crate::state::users::{check_permission, needs_acl_check};
 use crate::state::{Replicated, State};
+use crate::types::value::KeyRole;
 
 const NOT_AN_ADMINISTRATOR: ReplyError = ReplyError::from_static(
     "NOPERM only an administrator may load data; nothing was changed. Connect as a user who may \
@@ -43,12 +44,24 @@ pub(crate) fn for_administrator<'a>(view: &View<'a>) -> Result<&'a Replicated> {
     Ok(view.state)
 }
 
+/// Returns the bytes of a key if it may be a held lock, 0 if it is not, and `None` if it is missing.
+///
+/// # Errors
+/// The user is not an administrator.
+pub(crate) fn lock_bytes(view: &View<'_>, key: &[u8]) -> Result<Option<u64>> {
+    let state = for_administrator(view)?;
+    let item = state.keyspace.live(view.db, key, state.stamp.time.0);
+    Ok(item.map(|(_, item)| {
+        if item.record.role.is_some_and(KeyRole::may_be_lock) { item.used_bytes() } else { 0 }
+    }))
+}
+
 /// Starts a load on the calling connection. Interrupts the load of a node that is unreachable, even
 /// if the new one cannot start yet.
 ///
 /// # Errors
 /// The user is not an administrator, or an earlier load has not ended.
-pub(crate) fn begin(tx: &mut Txn<'_>, option: Option<LoadOption>) -> Result<()> {
+pub(crate) fn begin(tx: &mut Txn<'_>, option: Option<LoadOption>, name: Option<u64>) -> Result<()> {
     let state = for_administrator(&tx.view())?;
     if let Some(LoadPhase::Running(owner)) = state.load_phase()
         && state.gateways.get(owner.node).is_some_and(|it| it.unreachable_since.is_some())
@@ -59,7 +72,7 @@ pub(crate) fn begin(tx: &mut Txn<'_>, option: Option<LoadOption>) -> Result<()> 
     if earlier.is_some_and(|it| it.phase != LoadPhase::Interrupted || it.postponed_from.is_some()) {
         return Err(OTHER_LOAD);
     }
-    load::begin(tx.state, tx.caller, option);
+    load::begin(tx.state, tx.caller, option, name);
     Ok(())
 }
 
@@ -67,9 +80,9 @@ pub(crate) fn begin(tx: &mut Txn<'_>, option: Option<LoadOption>) -> Result<()> 
 ///
 /// # Errors
 /// The user is not an administrator.
-pub(crate) fn end(tx: &mut Txn<'_>) -> Result<()> {
+pub(crate) fn abort(tx: &mut Txn<'_>) -> Result<()> {
     for_administrator(&tx.view())?;
-    load::end(tx.state, LoadPhase::Ending);
+    load::abort(tx.state);
     Ok(())
 }
 
@@ -116,6 +129,16 @@ impl<'a> RunningLoad<'a> {
         let load =
             load.filter(|it| it.phase == LoadPhase::Running(tx.caller)).ok_or(NOT_LOADING)?;
         Ok(Self { state: tx.state, load, db: tx.db })
+    }
+
+    /// Marks the load as complete.
+    pub(crate) fn finish(self) {
+        load::finish(self.state);
+    }
+
+    /// Tells a later replay that this load undoes the flush in entry `index`.
+    pub(crate) fn note_undo(self, index: u64) {
+        self.state.local.writes.push_for_replay(|| RecordedWrite::Undoing(index));
     }
 
     /// Returns a loader for the selected database.

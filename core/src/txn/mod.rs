@@ -21,6 +21,7 @@ mod script_reads;
 mod scripting;
 mod streams;
 mod strings;
+pub(crate) mod written_keys;
 
 pub(crate) use charges::{temporary_bytes, temporary_bytes_min};
 pub use database_stats::DatabaseStats;
@@ -49,7 +50,7 @@ use crate::shard::Layout;
 use crate::spec::{CommandSpec, Flags, KeyFlags, Keys};
 use crate::state::State;
 use crate::state::databases::{flush_all, flush_database, swap_databases};
-use crate::state::load::{LoadPhase, end as end_load};
+use crate::state::load::{LoadPhase, RecordedWrite, abort as abort_load};
 use crate::state::local::lru::{KeyUsage, lru_word};
 use crate::state::notify::{EventClass, notify, notify_new};
 use crate::state::pubsub::{Subscriber, SubscriptionKind, reachable_subscribers, subscribed};
@@ -808,21 +809,25 @@ impl<'a> Txn<'a> {
     /// Empties one database.
     pub fn flush_db(&mut self, db: usize) {
         load::interrupt_in(self, db);
+        self.state.local.writes.push_for_replay(|| RecordedWrite::Emptied(Some(db)));
         flush_database(self.state, db);
     }
 
     /// Empties every database. A load of another connection fails, because its keys are gone.
     pub fn flush_all(&mut self) {
         if self.state.load_phase() != Some(LoadPhase::Running(self.caller)) {
-            end_load(self.state, LoadPhase::Ending);
+            abort_load(self.state);
         }
+        self.state.local.writes.push_for_replay(|| RecordedWrite::Emptied(None));
         flush_all(self.state);
     }
 
     /// Swaps two databases.
     pub fn swap_dbs(&mut self, one: usize, other: usize) {
-        load::interrupt_in(self, one);
-        load::interrupt_in(self, other);
+        for db in [one, other] {
+            load::interrupt_in(self, db);
+            self.state.local.writes.push_for_replay(|| RecordedWrite::Emptied(Some(db)));
+        }
         swap_databases(self.state, one, other);
     }
 

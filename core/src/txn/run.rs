@@ -1,11 +1,13 @@
 //! Runs a command's handler, along with the memory accounting, key tracking and notifications that
 //! all commands share.
 
+use super::written_keys::FinishedCommand;
 use super::{BlockHandler, Blocking, Handler, Txn};
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
 use crate::spec::args::Args;
-use crate::spec::{CommandSpec, Flags, KeyFlags};
+use crate::spec::{CommandSpec, Flags, KeyFlags, Keys};
+use crate::state::load::{KeyId, LaterWrite, RecordedWrite};
 use crate::state::notify::{EventClass, check_notification_work};
 use crate::types::value::TypeName;
 
@@ -51,6 +53,9 @@ impl Txn<'_> {
         let outcome = run(self, Args::new(argv))?;
         if let Handler::Block { kind: TypeName::List | TypeName::Zset, .. } = spec.handler {
             self.record_queues(spec.keys.extract(argv));
+        }
+        if self.state.local.writes.is_on() {
+            self.record_writes(spec, argv, None);
         }
         Ok(outcome)
     }
@@ -102,13 +107,57 @@ impl Txn<'_> {
             | Handler::Script { write, .. }
             | Handler::WriteUnlessNoOp { write, .. } => {
                 self.view().count_read_keys(spec, argv);
-                write(self, Args::new(argv))
+                let outcome = write(self, Args::new(argv));
+                if self.state.local.writes.is_on() {
+                    self.record_outcome(spec, argv, outcome.as_ref().ok());
+                }
+                outcome
             }
             // A command cannot block inside a script or a transaction.
             Handler::Block { run, empty_reply, .. } => Ok(match self.block(spec, run, argv)? {
                 Blocking::Done(reply) => reply,
                 Blocking::Wait(_) => empty_reply.reply(),
             }),
+        }
+    }
+
+    /// Records a write for an undo. `reply` is `None` if it has failed.
+    #[cold]
+    fn record_outcome(
+        &mut self,
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+        reply: Option<&Reply<'_>>,
+    ) {
+        match (spec.keys, spec.handler, reply) {
+            (Keys::Fenced { .. }, ..) => self.record_missing_keys(&mut core::iter::once(argv[1])),
+            (_, _, None) => {}
+            (_, Handler::Script { .. }, _) => {
+                self.record_missing_keys(&mut spec.keys.extract(argv));
+            }
+            _ => self.record_writes(spec, argv, reply),
+        }
+    }
+
+    #[cold]
+    fn record_writes(
+        &mut self,
+        spec: &CommandSpec<Handler>,
+        argv: &[&[u8]],
+        reply: Option<&Reply<'_>>,
+    ) {
+        let (db, now_ms) = (self.db, self.state.stamp.wall_ms());
+        FinishedCommand { spec, argv, db, now_ms, reply }.record(&mut self.state.local.writes);
+    }
+
+    /// Records for an undo which of `keys` a script has looked for in vain.
+    #[cold]
+    pub(super) fn record_missing_keys(&mut self, keys: &mut dyn Iterator<Item = &[u8]>) {
+        for key in keys {
+            if !self.is_local() && self.state.keyspace.live(self.db, key, self.now.0).is_none() {
+                let key = KeyId::new(self.db as u64, key);
+                self.state.local.writes.push(RecordedWrite::Key(key, LaterWrite::Read.into()));
+            }
         }
     }
 

@@ -34,6 +34,9 @@ impl Txn<'_> {
             return self.reject_call(spec.name, error);
         }
         self.track_reads(spec, argv);
+        if self.state.local.writes.is_on() && spec.handler.reader(argv).is_some() {
+            self.record_missing_keys(&mut spec.keys.extract(argv));
+        }
         let outcome = self.run(spec, argv);
         self.state.local.script_report.count_call(spec.name, outcome.is_err());
         outcome

@@ -625,6 +625,11 @@ impl KeyRole {
         !self.is_queue() && !matches!(self, Self::UNTIMED)
     }
 
+    /// Like [`Self::is_lock`], but also for a lock without a TTL.
+    pub(crate) const fn may_be_lock(self) -> bool {
+        !self.is_queue()
+    }
+
     /// Returns whether a key of this type can have the role.
     pub(crate) fn suits(self, type_name: TypeName) -> bool {
         if self.is_queue() { type_name.is_queue() } else { type_name == TypeName::String }

@@ -67,7 +67,15 @@ fn undo_does_not_revert_a_write_during_its_load() {
         ("GETDEL k", LoadMode::Keep, string, "EXISTS k", 0),
         ("SET k new PX 1", LoadMode::Keep, string, "EXISTS k", 0),
         ("EVAL return(redis.call('DEL',KEYS[1])) 1 k", LoadMode::Keep, string, "EXISTS k", 0),
-        ("HDEL k a", LoadMode::Compare, hash, "EXISTS k", 0),
+        ("EVAL return(redis.call('DEL',ARGV[1])) 0 k", LoadMode::Keep, string, "EXISTS k", 0),
+        ("EVAL return(redis.call('EXISTS',KEYS[1])) 1 k", LoadMode::Keep, string, "EXISTS k", 1),
+        ("RENAME missing k", LoadMode::Keep, string, "EXISTS k", 1),
+        ("HDEL k a", LoadMode::MergeUnlessChanged, hash, "EXISTS k", 0),
+        ("HDEL k other", LoadMode::MergeUnlessChanged, hash, "EXISTS k", 1),
+        ("HSET k other 1", LoadMode::MergeUnlessChanged, hash, "HLEN k", 2),
+        ("HSET k other 1 a changed; HDEL k a", LoadMode::MergeUnlessChanged, hash, "HLEN k", 1),
+        ("LREM k 1 a", LoadMode::Merge, list, "LLEN k", 0),
+        ("RPUSH k a; LREM k 1 a", LoadMode::Merge, list, "LLEN k", 1),
         ("RPOP k", LoadMode::Merge, list, "LLEN k", 1),
         ("RPUSH k b; EXPIRE k 0", LoadMode::Merge, list, "LLEN k", 0),
         ("EXPIRE k 0 LT", LoadMode::Merge, list, "LLEN k", 0),
@@ -82,6 +90,29 @@ fn undo_does_not_revert_a_write_during_its_load() {
         assert!(cluster.query(query).ends_with(&expected.to_string()), "{lines}");
         cluster.query("DEL k");
         assert_eq!(cluster.world.machine.used_bytes(), 0, "the record is gone after {lines}");
+    }
+}
+
+#[test]
+fn only_the_same_load_or_a_whole_one_completes_an_interrupted_load() {
+    for (interrupted, next, is_reported) in [
+        (&[" NAME 1"][..], "LOAD BEGIN NAME 1; LOAD END", false),
+        (&[" NAME 1"], "LOAD BEGIN NAME 2; LOAD END", true),
+        (&[" NAME 1"], "LOAD BEGIN NAME 2; LOAD END; LOAD BEGIN NAME 1; LOAD END", false),
+        (&[" NAME 1"], "LOAD BEGIN NAME 2; LOAD END; LOAD ABORT", false),
+        (&[" NAME 1", " NAME 2"], "LOAD BEGIN NAME 1; LOAD END", true),
+        (&[" NAME 1", " NAME 2"], "LOAD BEGIN; LOAD END", false),
+        (&[""], "LOAD BEGIN NAME 1; LOAD END", true),
+    ] {
+        let mut cluster = TwoGateways::new();
+        for name in interrupted {
+            cluster.send(local(1), &format!("LOAD BEGIN{name}"));
+            cluster.send(local(1), &format!("LOAD KEYS 0 {}", record("key", "\0\x01a")));
+            cluster.send(local(2), "SWAPDB 0 1");
+        }
+        next.split("; ").for_each(|line| drop(cluster.send(local(1), line)));
+        let expected = is_reported.then_some(LoadPhase::Interrupted);
+        assert_eq!(cluster.world.machine.load_phase(), expected, "{interrupted:?} {next}");
     }
 }
 

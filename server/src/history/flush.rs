@@ -4,15 +4,14 @@
 //! the names of the logged commands rule out most entries without one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use steadfast_core::entry::{self, BatchPart, Call, Op, Request, RequestBody};
 use steadfast_core::machine::Sink;
 use steadfast_core::state::State;
 use steadfast_replication::types::{DatabaseSet, LastFlushes, LogEntry, RecordedDigests};
 
-use super::past::FirstRequests;
-use super::{History, HistoryError, PastState, Point, Position};
+use super::{History, HistoryError, PastState, Point, Position, Replay};
 
 /// Returns the set of one database, or of all for `None`.
 fn set_of(db: Option<usize>) -> DatabaseSet {
@@ -151,7 +150,7 @@ struct FlushFinder {
 }
 
 impl Sink for FlushFinder {
-    fn should_skip(&mut self, _request: &Request<'_>) -> bool {
+    fn should_skip(&mut self, _request: &Request<'_>, _state: &State) -> bool {
         self.started += 1;
         false
     }
@@ -168,22 +167,40 @@ impl Sink for FlushFinder {
     }
 }
 
-/// A sink that skips the first flush command of an entry, and all requests after it.
-#[derive(Default)]
-struct UntilFlushCommand {
-    applied: u64,
-    flush: Option<CallKind>,
+/// Gets the state before a flush. After `Break`, the flush and the rest of its entry are skipped.
+pub type AtFlush<'a> = &'a mut dyn FnMut(&State) -> ControlFlow<()>;
+
+/// A sink that offers each request to a function, with the number of earlier ones, until that decides
+/// whether the rest of the entry is applied.
+struct UntilFlush<F> {
+    decide: F,
+    requests: u64,
+    decision: Option<ControlFlow<()>>,
 }
 
-impl Sink for UntilFlushCommand {
-    fn should_skip(&mut self, request: &Request<'_>) -> bool {
-        if let (None, RequestBody::Command(call)) = (self.flush, &request.body) {
-            let kind = CallKind::of(call, &mut Vec::new());
-            self.flush = matches!(kind, CallKind::Flush(_)).then_some(kind);
+impl<F: FnMut(u64, &Request<'_>, &State) -> Option<ControlFlow<()>>> Sink for UntilFlush<F> {
+    fn should_skip(&mut self, request: &Request<'_>, state: &State) -> bool {
+        if self.decision.is_none() {
+            self.decision = (self.decide)(self.requests, request, state);
+            self.requests += u64::from(self.decision.is_none());
         }
-        self.applied += u64::from(self.flush.is_none());
-        self.flush.is_some()
+        self.decision.is_some_and(|it| it.is_break())
     }
+}
+
+/// Returns the databases of a flush command, if it removes keys of `db` and if the node has recorded
+/// exactly those keys.
+fn proven_databases(
+    state: &State,
+    target: Option<usize>,
+    db: Option<usize>,
+    recorded: u128,
+) -> Option<Vec<usize>> {
+    let flushed = || state.databases_in_use().filter(|it| target.is_none_or(|db| db == *it));
+    let digest = flushed().map(|it| state.database_digest(it)).fold(0, u128::wrapping_add);
+    let is_selected = flushed().any(|it| db.is_none_or(|db| db == it) && state.holds_data(it));
+    let databases = target.map_or_else(|| 0..state.settings().databases(), |db| db..db + 1);
+    (recorded == digest && is_selected).then(|| databases.collect())
 }
 
 impl History<'_> {
@@ -210,77 +227,91 @@ impl History<'_> {
         earlier.rfind(|index| candidates.contains(index) && self.base_before(*index).is_some())
     }
 
-    pub(super) fn before_last_flush(&self, db: Option<usize>) -> Result<PastState, HistoryError> {
+    /// Replays up to the end of the entry with a flush of `db`, or of any database: the flush in entry
+    /// `index`, or else the last one. The replay has recorded the writes of that entry.
+    ///
+    /// # Errors
+    /// Fails if the history lacks the state before that flush, or if the replay differs from a digest.
+    pub fn replay_to_flush(
+        &self,
+        index: Option<u64>,
+        db: Option<usize>,
+        at_flush: AtFlush<'_>,
+    ) -> Result<PastState<Replay<'_>>, HistoryError> {
+        if let Some(index) = index {
+            self.base_before(index).ok_or_else(|| self.unreachable(Point::BeforeFlushAt(index)))?;
+            let past = self.replay_to_last_flush(index..=index, db, at_flush)?;
+            return past.ok_or(HistoryError::NotAFlush { db, index });
+        }
         for part in self.parts_with_flushes(db).into_iter().rev() {
-            let Some(state) = self.before_last_flush_in(part, db)? else { continue };
-            let (index, flushes) = (state.position.index + 1, &self.flushes);
+            let Some(past) = self.replay_to_last_flush(part, db, at_flush)? else { continue };
+            let (index, flushes) = (past.position.index + 1, &self.flushes);
             if flushes.is_end_damaged || flushes.recorded.latest_possible(set_of(db)) > index {
                 return Err(HistoryError::LaterFlush(index));
             }
-            return Ok(state);
+            return Ok(past);
         }
         Err(HistoryError::NoFlush { db, ranges: self.ranges.clone() })
     }
 
-    pub(super) fn before_flush_at(
-        &self,
-        index: u64,
-        db: Option<usize>,
-    ) -> Result<PastState, HistoryError> {
-        self.base_before(index).ok_or_else(|| self.unreachable(Point::BeforeFlushAt(index)))?;
-        self.before_last_flush_in(index..=index, db)?.ok_or(HistoryError::NotAFlush { db, index })
-    }
-
-    fn before_last_flush_in(
+    fn replay_to_last_flush(
         &self,
         part: RangeInclusive<u64>,
         db: Option<usize>,
-    ) -> Result<Option<PastState>, HistoryError> {
-        if let Some(state) = self.before_plain_flush(*part.end(), db)? {
-            return Ok(Some(state));
+        at_flush: AtFlush<'_>,
+    ) -> Result<Option<PastState<Replay<'_>>>, HistoryError> {
+        if let Some(past) = self.replay_to_plain_flush(*part.end(), db, at_flush)? {
+            return Ok(Some(past));
         }
         let Some(Flush { position, databases, others, verified }) = self.find_flush(part, db)?
         else {
             return Ok(None);
         };
-        let mut replay = self.replay_from(position.index)?;
-        replay.run_to(position.index)?;
-        replay.apply_next(&mut FirstRequests(position.requests.unwrap_or(0)))?;
-        let mut state = PastState::new(replay.into_machine(), position, verified);
-        (state.flushed_databases, state.also_flushed) = (Some(databases), others);
-        Ok(Some(state))
+        let (replay, _) = self.replay_entry(position.index + 1, |requests, _, state| {
+            (Some(requests) == position.requests).then(|| at_flush(state))
+        })?;
+        let mut past = PastState::new(replay, position, verified);
+        (past.flushed_databases, past.also_flushed) = (Some(databases), others);
+        Ok(Some(past))
     }
 
-    /// Handles the usual case with one replay, which stops before the flush command at `index`. The
-    /// recorded digest then proves that this command has removed exactly the replayed keys. Returns
-    /// `None` if there is no such proof.
-    fn before_plain_flush(
+    /// Handles the usual case with one replay. The recorded digest proves that the flush command at
+    /// `index` has removed exactly the replayed keys. Returns `None` if there is no such proof.
+    fn replay_to_plain_flush(
         &self,
         index: u64,
         db: Option<usize>,
-    ) -> Result<Option<PastState>, HistoryError> {
+        at_flush: AtFlush<'_>,
+    ) -> Result<Option<PastState<Replay<'_>>>, HistoryError> {
         let recorded = self.context.digests.flushed_at(index);
-        if recorded.is_none() || !self.flushes.plain.contains(&index) {
-            return Ok(None);
-        }
-        let (mut replay, mut sink) = (self.replay_from(index - 1)?, UntilFlushCommand::default());
-        replay.run_to(index - 1)?;
-        replay.apply_next(&mut sink)?;
-        let (machine, Some(CallKind::Flush(target))) = (replay.into_machine(), sink.flush) else {
+        let Some(recorded) = recorded.filter(|_| self.flushes.plain.contains(&index)) else {
             return Ok(None);
         };
-        let flushed = || machine.databases_in_use().filter(|it| target.is_none_or(|db| db == *it));
-        let digest = flushed().map(|it| machine.database_digest(it)).fold(0, u128::wrapping_add);
-        let is_selected =
-            flushed().any(|it| db.is_none_or(|db| db == it) && machine.holds_data(it));
-        if recorded != Some(digest) || !is_selected {
-            return Ok(None);
-        }
-        let databases = target.map_or_else(|| 0..machine.settings().databases(), |db| db..db + 1);
-        let position = Position { index: index - 1, requests: Some(sink.applied) };
-        let mut state = PastState::new(machine, position, index);
-        state.flushed_databases = Some(databases.collect());
-        Ok(Some(state))
+        let mut databases = None;
+        let (replay, requests) = self.replay_entry(index, |_, request, state| {
+            let RequestBody::Command(call) = &request.body else { return None };
+            let CallKind::Flush(target) = CallKind::of(call, &mut Vec::new()) else { return None };
+            databases = proven_databases(state, target, db, recorded);
+            Some(if databases.is_some() { at_flush(state) } else { ControlFlow::Break(()) })
+        })?;
+        let position = Position { index: index - 1, requests: Some(requests) };
+        let mut past = PastState::new(replay, position, index);
+        past.flushed_databases = databases;
+        Ok(Some(past).filter(|it| it.flushed_databases.is_some()))
+    }
+
+    /// Replays up to entry `index`, which gets an [`UntilFlush`]. Returns its count of requests too.
+    fn replay_entry(
+        &self,
+        index: u64,
+        decide: impl FnMut(u64, &Request<'_>, &State) -> Option<ControlFlow<()>>,
+    ) -> Result<(Replay<'_>, u64), HistoryError> {
+        let mut replay = self.replay_from(index - 1)?;
+        replay.run_to(index - 1)?;
+        replay.take_writes();
+        let mut sink = UntilFlush { decide, requests: 0, decision: None };
+        replay.apply_next(&mut sink)?;
+        Ok((replay, sink.requests))
     }
 
     /// Replays the entries in `part`, and returns their last flush of `db`, or of any database.

@@ -23,11 +23,10 @@ use steadfast_replication::types::{DigestError, LogDigests, LogEntry};
 
 pub use past::PastState;
 pub use point::{Point, Position, format_time};
-pub use replay::{OnProgress, Progress, Replay, ReplayContext, ReplaySource, Step};
+pub use replay::{OnProgress, Progress, Replay, ReplayContext, ReplaySource, Step, Stream};
 
 use flush::FlushCandidates;
-pub use flush::has_flush_command;
-use replay::Stream;
+pub use flush::{AtFlush, has_flush_command};
 
 /// Returns the ID of the cluster of a data directory or an archive, or `None` until it has formed.
 pub fn cluster_id(source: &HistoryReader<'_>) -> Option<u128> {
@@ -79,6 +78,12 @@ pub enum HistoryError {
          `before-flush:{0}` or `undo --flush {0}`"
     )]
     LaterFlush(u64),
+    #[error(
+        "the history lacks entries from {0} on, so the undo cannot know what clients deleted or which jobs \
+         they finished then. Use the directory of a running node that has the whole log since the flush. \
+         To bring back such keys and jobs too, add --accept-gap"
+    )]
+    Gap(u64),
     #[error("entry {index} flushed no key{}. `steadfast history list` shows the flushes", describe_database(*.db))]
     NotAFlush { db: Option<usize>, index: u64 },
     #[error(

@@ -1,24 +1,18 @@
 //! Rebuilds the state at a point of the history.
 
-use steadfast_core::entry::Request;
-use steadfast_core::machine::{Sink, StateMachine};
+use std::ops::ControlFlow;
+
+use steadfast_core::machine::StateMachine;
 
 use super::replay::Replay;
 use super::{History, HistoryError, Point, Position, format_time};
 
-/// A sink that skips the requests of an entry after the first few.
-pub(super) struct FirstRequests(pub(super) u64);
-
-impl Sink for FirstRequests {
-    fn should_skip(&mut self, _request: &Request<'_>) -> bool {
-        self.0.checked_sub(1).map(|rest| self.0 = rest).is_none()
-    }
-}
-
 /// A state that has been rebuilt.
-pub struct PastState {
-    /// The state.
-    pub machine: StateMachine,
+pub struct PastState<S = StateMachine> {
+    /// The state, or what has been made of it.
+    pub machine: S,
+    /// The Unix time of the state, in milliseconds.
+    pub unix_ms: u64,
     /// The position of the state in the log.
     pub position: Position,
     /// For the state before a flush, the databases that the flush has emptied, in ascending order.
@@ -30,15 +24,28 @@ pub struct PastState {
     verified: u64,
 }
 
-impl PastState {
-    pub(super) fn new(machine: StateMachine, position: Position, verified: u64) -> Self {
-        Self { machine, position, flushed_databases: None, also_flushed: Vec::new(), verified }
+impl<'a> PastState<Replay<'a>> {
+    pub(super) fn new(machine: Replay<'a>, position: Position, verified: u64) -> Self {
+        let (unix_ms, also_flushed) = (machine.machine().last_stamp().wall_ms(), Vec::new());
+        Self { machine, unix_ms, position, flushed_databases: None, also_flushed, verified }
+    }
+}
+
+impl<S> PastState<S> {
+    /// Converts the state.
+    ///
+    /// # Errors
+    /// `convert` fails.
+    pub fn try_map<T, E>(self, convert: impl FnOnce(S) -> Result<T, E>) -> Result<PastState<T>, E> {
+        let Self { machine, unix_ms, position, flushed_databases, also_flushed, verified } = self;
+        let machine = convert(machine)?;
+        Ok(PastState { machine, unix_ms, position, flushed_databases, also_flushed, verified })
     }
 
     /// Tells the operator which state this is, and how far it has been checked.
     pub fn describe(&self) -> String {
         let (index, verified) = (self.position.index, self.verified);
-        let time = format_time(self.machine.last_stamp().wall_ms());
+        let time = format_time(self.unix_ms);
         let check = if verified >= index {
             format!("the replay matches the node's digests up to entry {verified}")
         } else {
@@ -71,16 +78,18 @@ impl History<'_> {
     /// # Errors
     /// Fails if the history lacks that state, or if the replay differs from a recorded digest.
     pub fn state_at(&self, point: Point, db: Option<usize>) -> Result<PastState, HistoryError> {
-        match point {
-            Point::BeforeFlush => self.before_last_flush(db),
-            Point::BeforeFlushAt(index) => self.before_flush_at(index, db),
+        let stop = &mut |_: &_| ControlFlow::Break(());
+        let past = match point {
+            Point::BeforeFlush => self.replay_to_flush(None, db, stop),
+            Point::BeforeFlushAt(index) => self.replay_to_flush(Some(index), db, stop),
             _ => self.state_after(self.resolve(point, db)?),
-        }
+        };
+        past?.try_map(|replay| Ok(replay.into_machine()))
     }
 
     /// Rebuilds the state after entry `index`. A first replay continues to the next recorded
     /// digest, so that the entries since the previous digest are checked too.
-    fn state_after(&self, index: u64) -> Result<PastState, HistoryError> {
+    fn state_after(&self, index: u64) -> Result<PastState<Replay<'_>>, HistoryError> {
         let range = self.range_of(index)?;
         // A replay that starts from a snapshot learns nothing from that snapshot's digest.
         let later = index + u64::from(range.bases.contains(&index))..=range.last;
@@ -94,6 +103,6 @@ impl History<'_> {
             replay = self.replay_from(index)?;
             replay.run_to(index)?;
         }
-        Ok(PastState::new(replay.into_machine(), Position { index, requests: None }, verified))
+        Ok(PastState::new(replay, Position { index, requests: None }, verified))
     }
 }

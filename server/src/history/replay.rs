@@ -5,6 +5,7 @@ use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_core::entry::cancel::Cancellations;
 use steadfast_core::machine::{Sink, StateMachine};
 use steadfast_core::snapshot::SnapshotDecoder;
+use steadfast_core::state::load::RecordedWrite;
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::{LogDigests, LogEntry};
 
@@ -13,7 +14,7 @@ use crate::replica::FREED_KEYS_PER_STEP;
 use crate::replica::sandbox::LuaSandbox;
 
 /// Items that are read from disk one at a time.
-pub(super) type Stream<'a, T> = Box<dyn Iterator<Item = Result<T, StoreError>> + 'a>;
+pub type Stream<'a, T> = Box<dyn Iterator<Item = Result<T, StoreError>> + 'a>;
 
 /// The snapshots and entries of a log.
 pub trait ReplaySource {
@@ -143,18 +144,24 @@ impl<'a> Replay<'a> {
                 }
                 loaded => loaded?,
             };
-            let (lua, entries) = (LuaSandbox::new(), source.entries_after(base));
-            return Ok(Some(Self {
-                context,
-                machine,
-                lua,
-                entries,
-                base,
-                end: base,
-                verified: base,
-            }));
+            return Ok(Some(Self::resume(context, machine, source.entries_after(base))));
         }
         failure.map_or(Ok(None), Err)
+    }
+
+    /// Starts at `machine`. `entries` are those after its last one.
+    pub fn resume(
+        context: &'a ReplayContext<'a>,
+        machine: StateMachine,
+        entries: Stream<'a, LogEntry>,
+    ) -> Self {
+        let (base, lua) = (machine.applied_index(), LuaSandbox::new());
+        Self { context, machine, lua, entries, base, end: base, verified: base }
+    }
+
+    /// See [`StateMachine::take_writes`].
+    pub fn take_writes(&mut self) -> Vec<RecordedWrite> {
+        self.machine.take_writes()
     }
 
     /// Returns the index of the last applied entry.

@@ -8,13 +8,11 @@ use std::collections::BTreeMap;
 
 use steadfast_core::base::error::Code;
 use steadfast_core::base::reply::Reply;
-use steadfast_core::state::load::{KeyHeader, LoadMode, LoadOutcome, LoadRoom, RecordBatch};
+use steadfast_core::state::load::{KeyHeader, KeyId, LoadMode, LoadOutcome, LoadRoom, RecordBatch};
 
 use super::ImportError;
 use super::eviction::{Effect, EvictedKeys};
-use super::key_id::KeyId;
 use super::keys::LoadCommand;
-use super::later_writes::Note;
 use super::report::{ImportStats, LeftOut, describe_key};
 
 /// Which of the target's keys belong to the source.
@@ -35,7 +33,6 @@ pub(super) struct Account {
     source_keys: SourceKeys,
     /// Whether an earlier part of the current key has decided its outcome.
     is_decided: bool,
-    notes: Vec<Note>,
 }
 
 impl Account {
@@ -82,6 +79,9 @@ impl Account {
     ) {
         let (db, key) = (command.db, header.key);
         match outcome {
+            LoadOutcome::Kept if header.mode == LoadMode::ReplaceUnlessLock => {
+                stats.skipped_locks.add(db, key);
+            }
             LoadOutcome::Kept => stats.newer.add(db, key),
             LoadOutcome::Expired => stats.expired_keys += 1,
             LoadOutcome::Invalid => stats.record_invalid(db, key),
@@ -95,10 +95,7 @@ impl Account {
             LoadOutcome::Stored | LoadOutcome::Merged | LoadOutcome::Equal => {
                 *counter(stats, outcome) += 1;
                 if let SourceKeys::Listed(keys) = &mut self.source_keys {
-                    let id = KeyId::new(db, key);
-                    keys.insert(id, (outcome, header.mode));
-                    self.notes
-                        .extend((header.mode == LoadMode::Merge).then_some(Note::Restored(id)));
+                    keys.insert(KeyId::new(db, key), (outcome, header.mode));
                 }
             }
         }
@@ -130,7 +127,6 @@ impl Account {
                     db,
                     key,
                 );
-                self.notes.extend(is_merged.then_some(Note::Evicted(id)));
             }
             None => stats.evicted_others += 1,
         }
@@ -146,11 +142,6 @@ impl Account {
     /// Returns the keys that a load with commands has lost so far.
     pub(super) const fn evicted_keys(&mut self) -> Option<&mut EvictedKeys> {
         if let SourceKeys::Replayed(evicted) = &mut self.source_keys { Some(evicted) } else { None }
-    }
-
-    /// Takes what a repeated undo must know about the replies since the last call.
-    pub(super) fn take_notes(&mut self) -> Vec<Note> {
-        std::mem::take(&mut self.notes)
     }
 }
 

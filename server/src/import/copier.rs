@@ -9,6 +9,7 @@ use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::number::parse_int;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::UnixMillis;
+use steadfast_core::entry::FIRST_LEVEL;
 use steadfast_core::shard::{SlotSet, revision_at};
 use steadfast_core::state::load::LoadRoom;
 use steadfast_replication::ports::{LocalBoxFuture, Stream};
@@ -20,7 +21,6 @@ use super::eviction::{Effect, EvictedKeys};
 use super::expiry::postpone_in_command;
 use super::feed::{Batches, ImportStep};
 use super::keys::KeyPacker;
-use super::later_writes::encode_notes;
 use super::metadata::{Argv, BackupUsers, Definition, split_setting};
 use super::report::{ImportStats, LeftOut, describe_key, display_key};
 use super::shard::{ShardFilter, SourceShards};
@@ -40,8 +40,6 @@ const MIN_REPLICAS: &str = "min-replicas-to-write";
 /// How often to ask a target that is evicting, but whose data does not shrink because of other
 /// clients.
 const EVICTION_POLLS_MAX: u32 = 500;
-/// Keeps a `LOAD NOTE` within one proposal.
-const NOTES_MAX: usize = 4096;
 /// The partial keys are deleted when there are this many (see `eviction.rs`).
 const PARTIAL_KEYS_MAX: usize = 1024;
 
@@ -53,6 +51,8 @@ pub enum ExistingData {
     MustBeEmpty,
     /// Delete the existing data.
     Flush,
+    /// Overwrite the existing data. The caller deletes the rest, with `stale_keys`.
+    Replace,
     /// Keep the existing data.
     Keep,
 }
@@ -69,6 +69,7 @@ pub enum WhenFull {
 
 /// The options of a load.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // independent options
 pub struct CopyOptions {
     /// What to do with the target's data.
     pub existing: ExistingData,
@@ -84,10 +85,11 @@ pub struct CopyOptions {
     pub applies_settings: bool,
     /// Whether to leave out the users, settings, queue rules and indexes, which all shards share.
     pub skips_definitions: bool,
-    /// For an undo, the index of the flush. The merged collections are then recorded in the log, so
-    /// that a repeated undo does not queue their finished jobs again. The target also records the keys
-    /// that clients write meanwhile, so that the undo does not bring them back.
-    pub undone_flush: Option<u64>,
+    /// Whether the target records what clients write meanwhile, so that the load does not revert it.
+    pub is_undo: bool,
+    /// Identifies a load that keeps the target's data. Only a load of the same name, or one without,
+    /// completes it after an interruption.
+    pub name: Option<u32>,
 }
 
 /// Writes imported keys and commands to a node, and counts the data that it has to omit.
@@ -103,8 +105,8 @@ pub struct Copier {
     source_shards: SourceShards,
     /// Whether [`Self::hold_slots`] has begun the load.
     holds_slots: bool,
-    /// Whether an earlier load had not ended when this one began. Beginning a load removes the
-    /// target's warning of an interrupted one.
+    /// Whether an earlier load had not ended when this one began. Ending this one can remove the
+    /// target's warning of it.
     follows_unfinished_load: bool,
     packer: KeyPacker,
     /// The commands to run after the last key, each with its database.
@@ -238,7 +240,7 @@ impl Copier {
                 return Err(ImportError::NotEmpty(keys));
             }
             self.target.account = Account::new(match options.existing {
-                ExistingData::Keep => SourceKeys::Listed(BTreeMap::new()),
+                ExistingData::Keep | ExistingData::Replace => SourceKeys::Listed(BTreeMap::new()),
                 _ if options.has_commands => SourceKeys::Replayed(EvictedKeys::default()),
                 _ => SourceKeys::All,
             });
@@ -250,7 +252,8 @@ impl Copier {
         })
     }
 
-    /// Prepares for the next file of the same load. The arguments replace the options of that name.
+    /// Prepares for the next file of the same load. `undone_flush` is the index of the flush that it
+    /// undoes. The log then tells a repeated undo which keys it must skip.
     ///
     /// # Errors
     /// The connection fails.
@@ -260,10 +263,11 @@ impl Copier {
         undone_flush: Option<u64>,
     ) -> Result<(), ImportError> {
         self.status().await?; // an earlier file may have changed the settings
-        self.send_notes().await?;
         self.set_room(self.options.room).await?;
-        (self.options.skips_definitions, self.options.undone_flush) =
-            (skips_definitions, undone_flush);
+        self.options.skips_definitions = skips_definitions;
+        if let Some(index) = undone_flush.filter(|_| self.stats.has_started) {
+            self.send(&[b"LOAD", b"NOTE", &index.to_be_bytes()]).await?;
+        }
         Ok(())
     }
 
@@ -323,13 +327,14 @@ impl Copier {
     }
 
     async fn begin_load(&mut self) -> Result<(), ImportError> {
-        let begin: &[&[u8]] = match self.options {
-            CopyOptions { has_commands: true, .. } => &[b"LOAD", b"BEGIN", b"POSTPONE"],
-            CopyOptions { undone_flush: Some(_), .. } => &[b"LOAD", b"BEGIN", b"UNDO"],
-            _ => &[b"LOAD", b"BEGIN"],
-        };
+        let mut begin: Vec<&[u8]> = vec![b"LOAD", b"BEGIN"];
+        begin.extend(self.options.has_commands.then_some(&b"POSTPONE"[..]));
+        begin.extend(self.options.is_undo.then_some(&b"UNDO"[..]));
+        let name = self.options.name.filter(|_| self.status.level() > FIRST_LEVEL);
+        let name = name.map(|it| (u64::from(it) + 1).to_string()); // 0 is no name
+        begin.extend(name.iter().flat_map(|name| [b"NAME", name.as_bytes()]));
         let (started, mut attempts) = (Instant::now(), 0);
-        while let Err(error) = self.query_ok(begin).await {
+        while let Err(error) = self.query_ok(&begin).await {
             if error.code() != Some(Code::TryAgain) || attempts == BEGIN_ATTEMPTS_MAX {
                 return Err(error);
             }
@@ -509,18 +514,22 @@ impl Copier {
             }
             ImportStep::Notice(_) => {}
         }
-        self.send_notes().await?;
         self.check_memory()
     }
 
-    /// Writes to the log which collections of an undo the target has confirmed since the last call.
-    async fn send_notes(&mut self) -> Result<(), ImportError> {
-        let notes = self.target.account.take_notes();
-        let Some(flush_index) = self.options.undone_flush else { return Ok(()) };
-        for notes in notes.chunks(NOTES_MAX) {
-            self.send(&[b"LOAD", b"NOTE", &encode_notes(flush_index, notes)]).await?;
+    /// Removes the function libraries of the target, and its search indexes other than `kept_indexes`.
+    ///
+    /// # Errors
+    /// The connection fails, or the target refuses a command.
+    pub async fn remove_definitions(&mut self, kept_indexes: &[Argv]) -> Result<(), ImportError> {
+        self.start().await?;
+        self.select(0).await?;
+        for index in self.status().await?.indexes() {
+            if !self.options.skips_definitions && !kept_indexes.contains(&index) {
+                self.query_ok(&[b"FT.DROPINDEX", &index[0]]).await?;
+            }
         }
-        Ok(())
+        self.query_ok(&[b"FUNCTION", b"FLUSH"]).await.map(drop)
     }
 
     fn add_feed(&mut self, db: u64, command: Argv) {
@@ -717,6 +726,9 @@ impl Copier {
         command: &[Vec<u8>],
         is_alias: bool,
     ) -> Result<(), ImportError> {
+        if !is_alias && self.status.indexes().iter().any(|it| *it == command[1..]) {
+            return Ok(());
+        }
         self.select(0).await?;
         let name = command[1].escape_ascii().to_string();
         match self.query_ok(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
@@ -775,14 +787,12 @@ impl Copier {
 
     /// Ends the load once the target has reported the evictions that the load has caused.
     async fn end_load(&mut self) -> Result<(), ImportError> {
-        self.send_notes().await?;
         let (mut used_min, mut polls) = (u64::MAX, 0);
         while self.status().await?.text("evicting") == "yes" && polls < EVICTION_POLLS_MAX {
             let used = self.status.number("used");
             (used_min, polls) = (used.min(used_min), if used < used_min { 0 } else { polls + 1 });
             sleep(RETRY_DELAY).await;
         }
-        self.send_notes().await?;
         self.query_ok(&[b"LOAD", b"END"]).await?;
         let started = Instant::now();
         while self.status().await?.text("phase") == "ending" {

@@ -79,6 +79,19 @@ pub enum ImportError {
     )]
     TooLarge { needed: u64, available: u64, can_evict: bool },
     #[error(
+        "the keys that eviction must not take need {}, but the target has room for {}. Raise `maxmemory`, \
+         delete keys, or select fewer with --match",
+        format_bytes(*.needed),
+        format_bytes(*.available)
+    )]
+    NoRoomForUndo { needed: u64, available: u64 },
+    #[error(
+        "the data does not fit beside the {} of keys that were created with NX, and that stay because they \
+         may be locks. To delete them, add --with-locks",
+        format_bytes(*.0)
+    )]
+    NoRoomBesideLocks(u64),
+    #[error(
         "the data needs {needed} databases, and the target has {available}. Raise the setting `databases`"
     )]
     TooFewDatabases { needed: u64, available: u64 },

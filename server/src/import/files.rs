@@ -57,10 +57,14 @@ impl FileReader<'_> {
             }
             let select =
                 &mut |it: &mut RdbEntry| plan.pass_of(it, &mut counted_before) == Some(pass);
-            self.read(at + 1 == plan.passes().len(), select, &mut |step| match &step {
-                ImportStep::Item(
-                    RdbItem::Key(_) | RdbItem::Unsupported { .. } | RdbItem::Skipped(_),
-                ) => on_step(step),
+            self.read(at + 1 == plan.passes().len(), select, &mut |mut step| match &mut step {
+                ImportStep::Item(RdbItem::Key(entry)) => {
+                    plan.add_removals(entry);
+                    on_step(step)
+                }
+                ImportStep::Item(RdbItem::Unsupported { .. } | RdbItem::Skipped(_)) => {
+                    on_step(step)
+                }
                 ImportStep::Item(item) if at > 0 || !plan.selects(item) => Ok(()),
                 _ => on_step(step),
             })?;

@@ -59,7 +59,7 @@ impl KeyPacker {
 
     /// Adds a key to the batch. Returns the previous batch if it is full.
     pub(super) fn push(&mut self, entry: &RdbEntry) -> Option<LoadCommand> {
-        let bytes = entry.key.len() + entry.decoded_bytes;
+        let bytes = entry.key.len() + entry.decoded_bytes + entry.removed.len();
         let is_full = self.keys == COMMAND_KEYS_MAX || self.bytes + bytes > COMMAND_BYTES_MAX;
         let full = if is_full { self.take() } else { None };
         self.batch.push(&entry.header(), &entry.payload);

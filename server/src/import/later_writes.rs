@@ -1,249 +1,219 @@
-//! Reads which keys clients have written since a flush. The target cannot tell an undo that a
-//! missing key was deleted on purpose, which keys have workers, or at which end a list grows.
-//!
-//! The requests are not replayed, because that would need a second state, and a deletion of a
-//! missing key would leave no trace. Every logged write counts, for the keys that its table entry
-//! declares. The target itself records the writes during the load (`core/src/state/load`).
+//! Finds out what clients have done since a flush, by replaying the log past it. The target cannot
+//! tell an undo that a missing key was deleted on purpose, which keys have workers, or at which end a
+//! list grows. It records only the writes during the load (`core/src/state/load`).
 
-use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
-use steadfast_core::base::stamp::Stamp;
-use steadfast_core::commands::{resolve, written_keys};
-use steadfast_core::entry::{self, BatchPart, Call, Op, Proposal, Request, RequestBody};
-use steadfast_core::machine::control::Control;
-use steadfast_core::spec::{Categories, Flags, KeyFlags};
-use steadfast_core::state::load::LaterWrite;
-use steadfast_replication::storage::StoreError;
-use steadfast_replication::types::{DatabaseSet, LogEntry};
+use steadfast_core::base::key_hash::SLOTS;
+use steadfast_core::entry::cancel::{Cancellations, cancelled_from};
+use steadfast_core::machine::StateMachine;
+use steadfast_core::shard::{Layout, SlotSet};
+use steadfast_core::state::State;
+use steadfast_core::state::load::{ElementId, KeyId, KeyWrites, LaterWrite, RecordedWrite};
+use steadfast_replication::types::{LogDigests, LogEntry};
 
-use super::key_id::KeyId;
-use crate::history::{History, PastState, ReplaySource, has_flush_command};
+use crate::history::{History, HistoryError, PastState, Replay, ReplayContext, Stream};
 
-/// What an undo writes to the log about a collection, so that a repeated undo does not merge it
-/// again.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Note {
-    Restored(KeyId),
-    Evicted(KeyId),
+/// What the running load does with the keys that it stores.
+#[derive(Debug, Clone, Copy, Default)]
+enum LoadKind {
+    /// It has made the flush, or undoes another one. Its keys are merged like those of clients.
+    #[default]
+    Adds,
+    Overwrites,
+    UndoesThisFlush,
 }
 
-/// Returns the argument of a `LOAD NOTE` for the undo of the flush in entry `flush_index`.
-pub(super) fn encode_notes(flush_index: u64, notes: &[Note]) -> Vec<u8> {
-    let notes = notes.iter().flat_map(|note @ (Note::Restored(id) | Note::Evicted(id))| {
-        id.0.into_iter().chain([matches!(note, Note::Restored(_)).into()])
-    });
-    flush_index.to_be_bytes().into_iter().chain(notes).collect()
-}
-
-/// What the log says about the keys that clients have used since a flush.
+/// What clients have done to the keys since a flush.
 #[derive(Debug, Default)]
 pub struct LaterWrites {
-    /// Sorted once all entries are read. There can be millions.
-    written: Vec<(KeyId, LaterWrite)>,
-    growing_right: BTreeSet<KeyId>,
-    with_consumers: BTreeSet<KeyId>,
+    /// Sorted by [`compact`]. There can be millions.
+    written: Vec<(KeyId, KeyWrites)>,
+    /// The number of removed copies of each element. Sorted in the same way.
+    removed: Vec<((KeyId, ElementId), u8)>,
+    /// The keys that an earlier undo has stored, unless they were evicted or flushed since.
     restored: BTreeSet<KeyId>,
-    first_missing: Option<u64>,
-    last_index: u64,
+    /// The slots that have been on another shard since the flush.
+    moved: SlotSet,
     flush_index: u64,
-    gateways: BTreeMap<u64, BatchReader>,
-    /// The databases that were flushed or swapped since the last load began. The notes of that load
-    /// lag behind its keys, and may name collections that are gone.
-    emptied: DatabaseSet,
+    load: LoadKind,
+}
+
+/// Sorts `items`, and combines the values of equal keys.
+fn compact<K: Ord + Copy, V: Copy>(items: &mut Vec<(K, V)>, combine: fn(V, V) -> V) {
+    items.sort_unstable_by_key(|(key, _)| *key);
+    items.dedup_by(|next, kept| {
+        let is_same = next.0 == kept.0;
+        kept.1 = if is_same { combine(kept.1, next.1) } else { kept.1 };
+        is_same
+    });
+}
+
+fn push<K: Ord + Copy, V: Copy>(items: &mut Vec<(K, V)>, item: (K, V), combine: fn(V, V) -> V) {
+    if items.len() == items.capacity() {
+        compact(items, combine);
+        items.reserve(items.len());
+    }
+    items.push(item);
 }
 
 impl LaterWrites {
-    /// Reads the requests after the flush that follows `past`, as far as the history has them.
-    pub fn read(history: &History<'_>, past: &PastState) -> Self {
-        let gateways = past.machine.gateways().states().map(|(node, it)| {
-            (node, BatchReader { last: (it.incarnation, it.last_applied), parts: None })
-        });
-        let (last_index, gateways) = (past.position.index, gateways.collect());
-        let mut writes =
-            Self { last_index, flush_index: last_index + 1, gateways, ..Self::default() };
-        writes.read_more(&mut history.entries_after(last_index));
-        writes
-    }
-
-    /// Continues with the entries after [`Self::last_index`]. An undo must do this once it has begun
-    /// its load, because the target records only the writes from then on.
-    pub fn read_more(&mut self, entries: &mut dyn Iterator<Item = Result<LogEntry, StoreError>>) {
-        for logged in entries {
-            if !logged.as_ref().is_ok_and(|it| it.index == self.last_index + 1) {
-                self.first_missing.get_or_insert(self.last_index + 1);
+    fn add(&mut self, write: RecordedWrite) {
+        match (write, self.load) {
+            (RecordedWrite::Key(key, writes), _) => {
+                push(&mut self.written, (key, writes), KeyWrites::and);
             }
-            let Ok(logged) = logged else { break };
-            self.last_index = logged.index;
-            self.add_entry(logged.state_machine_payload());
-        }
-        self.sort();
-        self.written.shrink_to_fit();
-    }
-
-    fn add_entry(&mut self, payload: &[u8]) {
-        let Ok((stamp, ops)) = entry::decode_entry(payload) else { return };
-        let (is_flush_entry, mut has_flush) = (self.last_index == self.flush_index, false);
-        for op in ops {
-            let Ok(Op::Proposal(proposal)) = op else { continue };
-            let later = self.gateways.entry(proposal.node).or_default().add(&proposal);
-            // The past state has the sequence numbers of the flush's whole entry.
-            let whole = is_flush_entry && proposal.part == BatchPart::Whole;
-            let batch = later.as_deref().or_else(|| whole.then_some(proposal.bytes));
-            for request in batch.map(entry::decode_whole_batch).into_iter().flatten().flatten() {
-                self.add_request(&request, stamp);
-                if is_flush_entry && has_flush_command(&request) {
-                    self.written.clear();
-                    has_flush = true;
-                }
+            (RecordedWrite::Removal(key, element, copies), _) => {
+                push(&mut self.removed, ((key, element), copies), u8::saturating_add);
+            }
+            (RecordedWrite::LoadBegun, _) => self.load = LoadKind::Overwrites,
+            (RecordedWrite::Undoing(index), _) if index == self.flush_index => {
+                self.load = LoadKind::UndoesThisFlush;
+            }
+            (RecordedWrite::Undoing(_), _) => self.load = LoadKind::Adds,
+            (RecordedWrite::Loaded(_), LoadKind::Adds) => {}
+            (RecordedWrite::Loaded(key), LoadKind::Overwrites) => {
+                self.add(RecordedWrite::Key(key, LaterWrite::Deleted.into()));
+            }
+            (RecordedWrite::Loaded(key), LoadKind::UndoesThisFlush) => {
+                _ = self.restored.insert(key);
+            }
+            (RecordedWrite::Evicted(key), _) => _ = self.restored.remove(&key),
+            (RecordedWrite::Emptied(db), _) => {
+                self.restored.retain(|key| db.is_some_and(|db| db != key.db()));
             }
         }
-        if is_flush_entry && !has_flush {
-            self.written.clear(); // a script has flushed, somewhere in this entry
+    }
+
+    /// Replays the entries up to `last`.
+    fn follow(&mut self, replay: &mut Replay<'_>, last: u64) -> Result<(), HistoryError> {
+        replay.expect_end(last);
+        loop {
+            replay.take_writes().into_iter().for_each(|write| self.add(write));
+            if replay.index() >= last {
+                return Ok(());
+            }
+            replay.step(&mut ())?;
         }
     }
 
-    fn sort(&mut self) {
-        self.written.sort_unstable();
-        self.written.dedup_by_key(|(key, _)| *key);
-    }
-
-    fn add(&mut self, key: KeyId, write: LaterWrite) {
-        if self.written.len() == self.written.capacity() {
-            self.sort();
-            self.written.reserve(self.written.len());
-        }
-        self.written.push((key, write));
-    }
-
-    /// Returns the index of the first later entry that could not be read, if there is one.
-    pub const fn first_missing(&self) -> Option<u64> {
-        self.first_missing
-    }
-
-    /// Returns the index of the last entry that was read.
-    pub const fn last_index(&self) -> u64 {
-        self.last_index
-    }
-
-    pub(super) fn of_key(&self, key: KeyId) -> Option<LaterWrite> {
+    pub(super) fn of_key(&self, key: KeyId) -> Option<KeyWrites> {
         self.written.binary_search_by_key(&key, |(key, _)| *key).ok().map(|at| self.written[at].1)
     }
 
-    pub(super) fn grows_right(&self, key: KeyId) -> bool {
-        self.growing_right.contains(&key)
+    /// Returns the removed elements of a key in ascending order, each with its number of copies.
+    pub(super) fn removals(&self, key: KeyId) -> &[((KeyId, ElementId), u8)] {
+        let rest = &self.removed[self.removed.partition_point(|((it, _), _)| *it < key)..];
+        &rest[..rest.partition_point(|((it, _), _)| *it == key)]
     }
 
-    /// Returns whether a client has popped from the key, or has waited for it.
-    pub(super) fn has_consumers(&self, key: KeyId) -> bool {
-        self.with_consumers.contains(&key)
-    }
-
-    /// Returns whether an earlier undo of the same flush has restored this collection, and the
-    /// leader has not evicted it since.
+    /// Returns whether an earlier undo of the same flush has restored this key.
     pub(super) fn is_restored(&self, key: KeyId) -> bool {
         self.restored.contains(&key)
     }
-}
 
-/// Turns the proposals of one gateway into batches.
-#[derive(Debug, Default)]
-struct BatchReader {
-    /// The incarnation and the sequence number of the last proposal.
-    last: (u64, u64),
-    /// The parts of the current batch, or `None` if one may be missing.
-    parts: Option<Vec<u8>>,
-}
-
-impl BatchReader {
-    /// Returns the batch that `proposal` completes, unless it has been applied before.
-    fn add<'a>(&mut self, proposal: &Proposal<'a>) -> Option<Cow<'a, [u8]>> {
-        let this = (proposal.incarnation, proposal.sequence);
-        if this == self.last && proposal.part != BatchPart::More {
-            self.parts = Some(Vec::new()); // the past state ends with a whole batch
-        }
-        // After a change of leader, a proposal from before the flush can be logged again.
-        if this <= self.last {
-            return None;
-        }
-        let (incarnation, sequence) = std::mem::replace(&mut self.last, this);
-        let parts = self.parts.replace(Vec::new()).filter(|_| this == (incarnation, sequence + 1));
-        let extend = |mut parts: Vec<u8>| {
-            parts.extend_from_slice(proposal.bytes);
-            parts
-        };
-        match proposal.part {
-            BatchPart::Whole => Some(proposal.bytes.into()),
-            BatchPart::Last => parts.map(extend).map(Cow::Owned),
-            BatchPart::More => {
-                self.parts = parts.map(extend);
-                None
-            }
-        }
+    /// Returns whether clients may have written to a slot on another shard.
+    pub(super) fn has_moved(&self, slot: u16) -> bool {
+        self.moved.contains(slot)
     }
 }
 
-fn is_in(key: KeyId, databases: DatabaseSet) -> bool {
-    databases.intersects(DatabaseSet::from_iter([key.db()]))
+/// A replay that has passed a flush. It stays in memory until the target records the writes.
+pub struct LaterReplay {
+    machine: StateMachine,
+    writes: LaterWrites,
+    /// The layout before the flush.
+    layout: Option<Layout>,
 }
 
-impl LaterWrites {
-    fn add_request(&mut self, request: &Request<'_>, stamp: Stamp) {
-        match &request.body {
-            _ if stamp.time > request.latest => {}
-            RequestBody::Command(call) => self.add_call(call, stamp, false),
-            RequestBody::Transaction(calls) => {
-                let is_watched = calls.watches().next().is_some();
-                calls.calls().for_each(|it| self.add_call(&it, stamp, is_watched));
+impl LaterReplay {
+    /// Replays the whole history after a flush (see [`History::replay_to_flush`]). `read` gets the state
+    /// before that flush, which is then freed.
+    ///
+    /// # Errors
+    /// That state cannot be rebuilt, or later entries are missing and `accepts_gap` is not set.
+    pub fn run<T>(
+        history: &History<'_>,
+        (index, db): (Option<u64>, Option<usize>),
+        accepts_gap: bool,
+        mut read: impl FnMut(&State) -> T,
+    ) -> Result<PastState<(T, Self)>, HistoryError> {
+        let mut found = None;
+        let past = history.replay_to_flush(index, db, &mut |state| {
+            found = Some((read(state), state.shard().cloned(), state.recorded_writes()));
+            ControlFlow::Continue(())
+        })?;
+        let (result, layout, earlier) = found.expect("the replay has passed the flush");
+        let flush_index = past.position.index + 1;
+        let mut writes = LaterWrites { flush_index, ..LaterWrites::default() };
+        past.try_map(|mut replay| {
+            replay.take_writes().into_iter().skip(earlier).for_each(|write| writes.add(write));
+            let ranges = history.ranges().iter().filter(|range| range.last >= flush_index);
+            if let (Some(first), Some(_), false) =
+                (ranges.clone().next(), ranges.clone().nth(1), accepts_gap)
+            {
+                return Err(HistoryError::Gap(first.last + 1));
             }
-            RequestBody::Unblock { .. } | RequestBody::Control(_) => {
-                if let Some(Control::Evict(victims)) = Control::of(&request.body) {
-                    for (key, _) in victims.keys() {
-                        self.restored.remove(&KeyId::new(victims.db.into(), key));
-                    }
+            for range in ranges {
+                if range.first > replay.index() {
+                    drop(replay);
+                    replay = history.replay_from(range.first)?;
                 }
+                writes.follow(&mut replay, range.last)?;
             }
-        }
+            Ok((result, Self { machine: replay.into_machine(), writes, layout }))
+        })
     }
 
-    fn add_call(&mut self, call: &Call<'_>, stamp: Stamp, is_watched: bool) {
-        let argv: Vec<_> = call.arguments().collect();
-        let Ok(spec) = resolve(&argv) else { return };
-        for (at, flags) in spec.keys.with_flags(&argv).into_iter().flatten() {
-            let pops = flags.contains(KeyFlags::RW_ACCESS_DELETE)
-                && spec.categories.intersects(Categories::LIST | Categories::SORTED_SET);
-            if pops || spec.flags.contains(Flags::BLOCKING) {
-                self.with_consumers.insert(KeyId::new(call.db.into(), argv[at]));
-            }
-        }
-        // The log does not show whether a transaction with WATCH has run.
-        let strongest = if is_watched { LaterWrite::MaybeDeleted } else { LaterWrite::Deleted };
-        for (key, write) in written_keys(spec, &argv, stamp.wall_ms()) {
-            self.add(KeyId::new(call.db.into(), key), write.max(strongest));
-        }
-        match spec.name {
-            "RPUSH" => drop(self.growing_right.insert(KeyId::new(call.db.into(), argv[1]))),
-            "LOAD|NOTE" => self.add_notes(argv[2]),
-            "LOAD|BEGIN" => self.emptied = DatabaseSet::default(),
-            "FLUSHALL" | "LOAD|FLUSH" | "SWAPDB" => self.forget_restored(DatabaseSet::ALL),
-            "FLUSHDB" => self.forget_restored(DatabaseSet::from_iter([call.db.into()])),
-            _ => {}
-        }
+    /// Returns the index of the last entry that was replayed.
+    pub fn index(&self) -> u64 {
+        self.machine.applied_index()
     }
 
-    fn add_notes(&mut self, encoded: &[u8]) {
-        let notes = encoded.strip_prefix(&self.flush_index.to_be_bytes()).unwrap_or_default();
-        for &[ref id @ .., is_restored] in notes.as_chunks::<{ KeyId::BYTES + 1 }>().0 {
-            if is_restored == 0 {
-                self.restored.remove(&KeyId(*id));
-            } else if !is_in(KeyId(*id), self.emptied) {
-                self.restored.insert(KeyId(*id));
-            }
+    /// Continues up to entry `last`. `entries` are those after [`Self::index`]. An undo must do this once
+    /// it has begun its load, because the target records only the writes from then on.
+    ///
+    /// # Errors
+    /// An entry cannot be read or applied.
+    pub fn catch_up(
+        &mut self,
+        entries: Stream<'_, LogEntry>,
+        last: u64,
+    ) -> Result<(), HistoryError> {
+        let context =
+            ReplayContext::new(Cancellations::default(), LogDigests::default(), &|_| Ok(()));
+        let has_cancellation = Cell::new(false);
+        let entries = entries.inspect(|entry| {
+            let cancels = |it: &LogEntry| cancelled_from(it.state_machine_payload()).is_some();
+            has_cancellation.update(|has| has || entry.as_ref().is_ok_and(cancels));
+        });
+        let mut replay =
+            Replay::resume(&context, std::mem::take(&mut self.machine), Box::new(entries));
+        let result = self.writes.follow(&mut replay, last);
+        self.machine = replay.into_machine();
+        if has_cancellation.get() {
+            let text =
+                "the node has cancelled requests while its history was being read. Try again";
+            return Err(HistoryError::Stopped(text.to_owned()));
         }
+        result
     }
 
-    fn forget_restored(&mut self, databases: DatabaseSet) {
-        self.emptied.add(databases);
-        self.restored.retain(|key| !is_in(*key, databases));
+    /// Returns the writes, and the last state for the caller to free.
+    pub fn finish(self) -> (LaterWrites, StateMachine) {
+        let Self { machine, mut writes, layout } = self;
+        compact(&mut writes.written, KeyWrites::and);
+        compact(&mut writes.removed, u8::saturating_add);
+        writes.written.shrink_to_fit();
+        writes.removed.shrink_to_fit();
+        if let Some(now) = machine.shard() {
+            let has_returned =
+                |it| layout.as_ref().is_some_and(|old| old.epoch_of(it).0 != now.epoch_of(it).0);
+            let moved = (0..SLOTS as u16).filter(|slot| !now.serves(*slot) || has_returned(*slot));
+            writes.moved = moved.map(|slot| slot..slot + 1).collect();
+        }
+        (writes, machine)
     }
 }

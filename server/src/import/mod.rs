@@ -5,8 +5,8 @@
 //! `files` reads a file once to make a `plan`, which is checked against the `status` of the node. A
 //! thread then reads the source and sends steps through a `feed`. The `copier` turns them into
 //! commands for the `target`, whose `account` counts what happens to each key in a `report`. `past`
-//! selects the keys of an undo, and `shard` those of one shard. The node's side is
-//! `core/src/state/load`.
+//! selects the keys of an undo by the `later_writes`, and `shard` those of one shard. `stale_keys` deletes
+//! what a restore lacks. The node's side is `core/src/state/load`.
 
 mod account;
 pub mod copier;
@@ -15,7 +15,6 @@ mod eviction;
 mod expiry;
 pub mod feed;
 pub mod files;
-mod key_id;
 mod keys;
 pub mod later_writes;
 pub mod metadata;
@@ -23,6 +22,7 @@ pub mod past;
 pub mod plan;
 pub mod report;
 pub mod shard;
+pub mod stale_keys;
 pub mod status;
 mod target;
 

@@ -2,19 +2,22 @@
 //! state is exported to an RDB file, and loaded like a backup. The node decides whether a key is
 //! missing or was deleted during the load, so an undo never reverts a concurrent write.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use steadfast_core::base::glob;
+use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::entry::FIRST_LEVEL;
 use steadfast_core::machine::TypeName;
 use steadfast_core::state::Replicated;
-use steadfast_core::state::load::{KeyUsage, LaterWrite, LoadMode, large_value_digests};
+use steadfast_core::state::load::{
+    ElementId, KeyId, KeyUsage, KeyUses, LaterWrite, LoadMode, elements_of, large_value_digests,
+};
 
 use super::ImportError;
 use super::copier::Copier;
 use super::feed::{Batches, ImportStep};
-use super::key_id::KeyId;
 use super::later_writes::LaterWrites;
 use super::metadata::Definition;
 use super::plan::{Everything, Pass, Selection};
@@ -32,99 +35,28 @@ pub struct KeyFilter {
     pub pattern: Option<Vec<u8>>,
     /// The databases in ascending order, or `None` for all of them.
     pub databases: Option<Vec<usize>>,
-    /// Whether to restore lock-like keys too.
+    /// Whether locks are treated like all other keys.
     pub restores_locks: bool,
 }
 
 impl KeyFilter {
-    fn has_database(&self, db: u64) -> bool {
+    pub(super) fn has_database(&self, db: u64) -> bool {
         self.databases.as_ref().is_none_or(|all| all.binary_search(&(db as usize)).is_ok())
     }
 
-    fn selects(&self, entry: &RdbEntry) -> bool {
+    pub(super) fn selects(&self, entry: &RdbEntry) -> bool {
         self.has_database(entry.db)
             && self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &entry.key))
     }
 
-    /// Deletes the chosen keys of the target that are not in `spared`, or only counts them in a dry
-    /// run.
-    ///
-    /// # Errors
-    /// The target refuses a command.
-    pub async fn delete_keys(
-        &self,
-        copier: &mut Copier,
-        spared: &PastKeys,
-        is_dry_run: bool,
-    ) -> Result<(), ImportError> {
-        let pattern = self.pattern.as_deref().unwrap_or(b"*");
-        if !is_dry_run {
-            copier.start().await?;
-        }
-        // On a shard, the keys of one command must be in one slot.
-        let keys_max = if copier.status().await?.shard().is_some() { 1 } else { usize::MAX };
-        for db in (0..copier.status().await?.databases()).filter(|db| self.has_database(*db)) {
-            copier.select(db).await?;
-            let mut cursor = Some(b"0".to_vec());
-            while let Some(from) = cursor {
-                let reply = copier
-                    .query_ok(&[b"SCAN", &from, b"MATCH", pattern, b"COUNT", b"1000"])
-                    .await?;
-                let (next, mut keys) = parse_scan_reply(&reply).ok_or(ImportError::Protocol)?;
-                keys.retain(|key| !spared.0.contains(&KeyId::new(db, key)));
-                if !is_dry_run && !keys.is_empty() {
-                    let commands = keys.chunks(keys_max).map(|it| [&[&b"UNLINK"[..]], it].concat());
-                    let commands: Vec<_> = commands.collect();
-                    for reply in copier.target.query(&commands, &mut copier.stats).await? {
-                        if let Reply::Error(error) = reply {
-                            return Err(ImportError::refused("UNLINK".into(), &error));
-                        }
-                    }
-                }
-                copier.stats.deleted += keys.len() as u64;
-                cursor = (next != b"0").then(|| next.to_vec());
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Parses a SCAN reply into the next cursor and the keys.
-fn parse_scan_reply<'r>(reply: &'r Reply<'static>) -> Option<(&'r [u8], Vec<&'r [u8]>)> {
-    let Reply::Array(parts) = reply else { return None };
-    let [Reply::Bulk(cursor), Reply::Array(keys)] = &parts[..] else { return None };
-    let keys = keys.iter().map(|key| if let Reply::Bulk(key) = key { Some(&**key) } else { None });
-    Some((cursor, keys.collect::<Option<_>>()?))
-}
-
-/// The chosen keys of past states, which a restore does not delete.
-#[derive(Debug, Default)]
-pub struct PastKeys(BTreeSet<KeyId>);
-
-impl PastKeys {
-    /// Adds the keys in `batches` that `filter` selects, unless they have expired at the Unix time
-    /// `now_ms`. A lock is added anyway, because its holder may have extended it.
-    ///
-    /// # Errors
-    /// The source cannot be read.
-    pub async fn add(
-        &mut self,
-        mut batches: Batches,
-        filter: &KeyFilter,
-        now_ms: u64,
-    ) -> Result<(), ImportError> {
-        while let Some(batch) = batches.recv().await {
-            let entries = entries_of(batch?).filter(|entry| filter.selects(entry));
-            let entries =
-                entries.filter(|it| is_lock(it) || it.expires_at.is_none_or(|at| at > now_ms));
-            self.0.extend(entries.map(|entry| KeyId::new(entry.db, &entry.key)));
-        }
-        Ok(())
+    /// Returns the mode in which a key is overwritten.
+    pub const fn replace_mode(&self) -> LoadMode {
+        if self.restores_locks { LoadMode::Replace } else { LoadMode::ReplaceUnlessLock }
     }
 }
 
 /// Returns one entry for each key.
-fn entries_of(batch: Vec<ImportStep>) -> impl Iterator<Item = RdbEntry> {
+pub(super) fn entries_of(batch: Vec<ImportStep>) -> impl Iterator<Item = RdbEntry> {
     batch.into_iter().filter_map(|step| match step {
         ImportStep::Item(RdbItem::Key(entry)) if entry.part.is_last() => Some(entry),
         _ => None,
@@ -138,20 +70,41 @@ pub enum LaterKeys {
     Replace,
     /// Those that exist are kept.
     Keep,
-    /// The rule of an undo (docs/guides/undo.md).
-    Undo {
-        /// The writes since the flush.
-        writes: LaterWrites,
-        /// The glob patterns of the keys that hold the data of jobs. They never yield to later
-        /// writes, and collections among them are merged unless they were deleted.
-        merged: Vec<Vec<u8>>,
-    },
+    /// The rules of an undo (docs/guides/undo.md).
+    Undo(Box<Undo>),
+}
+
+/// What decides about the keys of an undo.
+#[derive(Debug)]
+pub struct Undo {
+    /// The writes since the flush.
+    pub writes: LaterWrites,
+    /// The glob patterns of the keys that come back even if that is doubtful, or needs eviction.
+    merged: Vec<Vec<u8>>,
+    /// The keys that eviction could have taken, in ascending order.
+    evictable: Vec<KeyId>,
+}
+
+impl Undo {
+    /// Takes the state before the flush, and the status of its node now. Has no writes yet.
+    pub fn new(state: &Replicated, target: &TargetStatus, merged: Vec<Vec<u8>>) -> Self {
+        let mut evictable = Vec::new();
+        if state.evicts() && target.evicts() {
+            state.visit_evictable_keys(target.number("without-ttl"), &mut |db, key| {
+                evictable.push(KeyId::new(db as u64, key));
+            });
+        }
+        evictable.sort_unstable();
+        evictable.shrink_to_fit();
+        Self { writes: LaterWrites::default(), merged, evictable }
+    }
 }
 
 /// What a restore needs to know about a past state, besides its RDB file.
 #[derive(Debug)]
 pub struct PastSource {
-    later: LaterKeys,
+    /// What happens to the keys that were written after that state.
+    pub later: LaterKeys,
     unix_ms: u64,
     digests: BTreeMap<KeyId, u64>,
 }
@@ -165,22 +118,6 @@ impl PastSource {
         });
         Self { later, unix_ms: state.last_stamp().wall_ms(), digests }
     }
-
-    /// Returns the writes since the flush, if this is the source of an undo.
-    pub const fn later_writes(&self) -> Option<&LaterWrites> {
-        match &self.later {
-            LaterKeys::Undo { writes, .. } => Some(writes),
-            LaterKeys::Replace | LaterKeys::Keep => None,
-        }
-    }
-
-    /// Like [`Self::later_writes`], for adding more of them.
-    pub const fn later_writes_mut(&mut self) -> Option<&mut LaterWrites> {
-        match &mut self.later {
-            LaterKeys::Undo { writes, .. } => Some(writes),
-            LaterKeys::Replace | LaterKeys::Keep => None,
-        }
-    }
 }
 
 /// Selects keys and index definitions. The target keeps its functions, rules, feeds and users.
@@ -188,9 +125,8 @@ impl PastSource {
 pub struct PastSelection {
     filter: KeyFilter,
     source: Arc<PastSource>,
-    protected_patterns: String,
-    /// Whether the target's policy evicts only keys with a TTL.
-    is_volatile: bool,
+    /// Whether the target can leave removed elements out of a collection.
+    takes_removals: bool,
     now_ms: u64,
 }
 
@@ -202,68 +138,69 @@ impl PastSelection {
         target: &TargetStatus,
         now_ms: u64,
     ) -> Self {
-        let protected_patterns = target.text("evict-protect-keys").to_owned();
-        let is_volatile = target.text("maxmemory-policy").starts_with("volatile");
-        Self { filter, source, protected_patterns, is_volatile, now_ms }
+        Self { filter, source, takes_removals: target.level() > FIRST_LEVEL, now_ms }
+    }
+
+    /// The rules of an undo. Returns the pass of a key, or counts it in `stats` and returns `None`.
+    fn select_for_undo(
+        &self,
+        undo: &Undo,
+        entry: &mut RdbEntry,
+        stats: &mut ImportStats,
+    ) -> Option<Pass> {
+        let (db, key, id) = (entry.db, &entry.key[..], KeyId::new(entry.db, &entry.key));
+        let is_chosen = undo.merged.iter().any(|pattern| glob::matches(pattern, key));
+        let is_collection =
+            entry.is_queue() || matches!(entry.value_type, Some(TypeName::Hash | TypeName::Set));
+        let writes = undo.writes.of_key(id);
+        let uses = writes.map_or_else(KeyUses::empty, |it| it.uses);
+        let keeps_removed = uses.contains(KeyUses::HAS_REMOVALS) && !self.takes_removals;
+        let may_be_released = entry.header().is_lock() && !self.filter.restores_locks && !is_chosen;
+        match writes.map(|it| it.effect).filter(|it| *it != LaterWrite::Read || may_be_released) {
+            _ if undo.writes.is_restored(id) => stats.restored_earlier += 1,
+            Some(LaterWrite::Read) => stats.skipped_locks.add(db, key),
+            Some(_) if !is_collection => stats.newer.add(db, key),
+            Some(LaterWrite::Deleted) => stats.deleted_later.add(db, key),
+            Some(effect) if !is_chosen && (effect == LaterWrite::MaybeDeleted || keeps_removed) => {
+                stats.leave_out(LeftOut::Unmerged, db, key);
+            }
+            _ => {
+                stats.in_moved_slots += u64::from(undo.writes.has_moved(slot_of(key)));
+                entry.mode = match is_collection {
+                    true if is_chosen || entry.is_queue() => LoadMode::Merge,
+                    true => LoadMode::MergeUnlessChanged,
+                    false => LoadMode::Keep,
+                };
+                entry.is_forced = is_chosen || entry.header().is_lock() && !may_be_released;
+                entry.grows_right = uses.contains(KeyUses::GROWS_RIGHT);
+                entry.has_consumers = uses.contains(KeyUses::HAS_CONSUMERS);
+                return Some(
+                    self.undo_pass(entry, !is_chosen && undo.evictable.binary_search(&id).is_ok()),
+                );
+            }
+        }
+        None
     }
 
     /// Returns the pass of a key in an undo, and makes a key that yields the first to be evicted.
-    fn undo_pass(&self, entry: &mut RdbEntry, merged: &[Vec<u8>]) -> Pass {
-        let protected = self.protected_patterns.split_whitespace().map(str::as_bytes);
-        let mut patterns = protected.chain(merged.iter().map(Vec::as_slice));
-        let is_protected =
-            is_lock(entry) || patterns.any(|pattern| glob::matches(pattern, &entry.key));
-        let is_cached = entry.expires_at.is_some() && !is_protected;
-        let is_string = entry.value_type == Some(TypeName::String);
-        let pass = match (entry.is_queue(), is_cached) {
+    fn undo_pass(&self, entry: &mut RdbEntry, is_evictable: bool) -> Pass {
+        let has_ttl = entry.expires_at.is_some();
+        let pass = match (entry.is_queue(), is_evictable) {
             (true, _) if entry.has_consumers => Pass::ConsumedQueues,
-            (true, true) => Pass::ExpiringQueues,
+            (true, true) => Pass::EvictableQueues,
             (true, false) => Pass::Queues,
-            (false, true) => Pass::Expiring,
-            (false, false) if is_string && !is_protected && !self.is_volatile => Pass::Strings,
+            (false, true) if has_ttl => Pass::Expiring,
+            (false, true) => Pass::Evictable,
             (false, false) => Pass::Data,
         };
         if pass.yields() {
             // The keys with a TTL go first, because jobs may refer to the others.
             let idle_seconds = self.now_ms.saturating_sub(self.source.unix_ms) / 1000;
-            let margin = MARGIN_SECONDS * (1 + u64::from(is_cached));
+            let margin = MARGIN_SECONDS * (1 + u64::from(has_ttl));
             entry.usage = Some(KeyUsage::Unused(idle_seconds + margin));
         }
         pass
     }
-}
-
-fn is_lock(entry: &RdbEntry) -> bool {
-    entry.header().is_lock()
-}
-
-/// The rule of an undo. Returns how a key is loaded, or counts it in `stats` and returns `None`.
-fn undo_mode(
-    entry: &RdbEntry,
-    writes: &LaterWrites,
-    merged: &[Vec<u8>],
-    stats: &mut ImportStats,
-) -> Option<LoadMode> {
-    let id = KeyId::new(entry.db, &entry.key);
-    let is_hash_or_set = matches!(entry.value_type, Some(TypeName::Hash | TypeName::Set));
-    let is_chosen = (is_hash_or_set || entry.is_queue())
-        && merged.iter().any(|pattern| glob::matches(pattern, &entry.key));
-    let is_merged = entry.is_queue() || is_chosen;
-    match writes.of_key(id) {
-        _ if writes.is_restored(id) => stats.restored_earlier += 1,
-        Some(LaterWrite::Deleted) if is_merged => stats.deleted_later.add(entry.db, &entry.key),
-        Some(LaterWrite::MaybeDeleted) if is_merged && !is_chosen => {
-            stats.leave_out(LeftOut::Unmerged, entry.db, &entry.key);
-        }
-        _ if is_merged => return Some(LoadMode::Merge),
-        Some(LaterWrite::Named | LaterWrite::MaybeDeleted) if is_hash_or_set => {
-            return Some(LoadMode::CompareOnly);
-        }
-        Some(_) => stats.newer.add(entry.db, &entry.key),
-        None if is_hash_or_set => return Some(LoadMode::Compare),
-        None => return Some(LoadMode::Keep),
-    }
-    None
 }
 
 impl Selection for PastSelection {
@@ -275,24 +212,47 @@ impl Selection for PastSelection {
             stats.expired_keys += 1;
             return None;
         }
-        if is_lock(entry) && !self.filter.restores_locks {
-            stats.skipped_locks += 1;
-            return None;
-        }
         let id = KeyId::new(entry.db, &entry.key);
         entry.digest = self.source.digests.get(&id).copied().unwrap_or(0);
-        match &self.source.later {
-            LaterKeys::Replace if self.filter.restores_locks => entry.mode = LoadMode::Replace,
-            LaterKeys::Replace => entry.mode = LoadMode::ReplaceUnlessLock,
-            LaterKeys::Keep => entry.mode = LoadMode::Keep,
-            LaterKeys::Undo { writes, merged } => {
-                entry.mode = undo_mode(entry, writes, merged, stats)?;
-                entry.grows_right = writes.grows_right(id);
-                entry.has_consumers = writes.has_consumers(id);
-                return Some(self.undo_pass(entry, merged));
+        entry.mode = match &self.source.later {
+            LaterKeys::Undo(undo) => return self.select_for_undo(undo, entry, stats),
+            // Its holder may have released it since.
+            _ if entry.header().is_lock() && !self.filter.restores_locks => {
+                stats.skipped_locks.add(entry.db, &entry.key);
+                return None;
             }
-        }
-        Everything.select_key(entry, stats)
+            LaterKeys::Replace => self.filter.replace_mode(),
+            LaterKeys::Keep => LoadMode::Keep,
+        };
+        Everything(entry.mode).select_key(entry, stats)
+    }
+
+    /// Workers remove far more elements than the old value had, so only those of this part are sent.
+    fn add_removals(&self, entry: &mut RdbEntry) {
+        let (LaterKeys::Undo(undo), true) = (&self.source.later, self.takes_removals) else {
+            return;
+        };
+        let id = KeyId::new(entry.db, &entry.key);
+        let mut found = match undo.writes.removals(id) {
+            [] => return,
+            all if entry.value_type == Some(TypeName::Stream) => {
+                if entry.part.is_first() {
+                    all.to_vec()
+                } else {
+                    Vec::new()
+                }
+            }
+            all => {
+                let position = |it| all.binary_search_by_key(&(id, it), |(key, _)| *key).ok();
+                let elements = elements_of(id, &entry.payload, entry.part).into_iter();
+                elements.filter_map(|element| Some(all[position(element)?])).collect()
+            }
+        };
+        found.dedup();
+        let encode = |((_, element), copies): ((KeyId, ElementId), u8)| {
+            element.0.into_iter().chain([copies])
+        };
+        entry.removed = found.into_iter().flat_map(encode).collect();
     }
 
     fn selects(&self, item: &RdbItem) -> bool {
@@ -310,8 +270,8 @@ impl Selection for PastSelection {
     }
 }
 
-/// Counts what loading the keys in `batches` would do if they all fitted and no existing key were
-/// equal. Changes nothing.
+/// Counts what loading the keys in `batches` would do if they all fitted and could be merged, and if no existing
+/// key were equal or a lock. Changes nothing.
 ///
 /// # Errors
 /// The source cannot be read, or the target refuses a command.
@@ -329,11 +289,10 @@ pub async fn dry_run(copier: &mut Copier, mut batches: Batches) -> Result<(), Im
                     (Reply::Error(error), _) => {
                         return Err(ImportError::refused("EXISTS".into(), &error));
                     }
-                    (Reply::Int(1), LoadMode::Merge) => stats.merged += 1,
-                    (Reply::Int(1), LoadMode::Keep) => stats.newer.add(entry.db, &entry.key),
-                    (Reply::Int(1), LoadMode::Compare) | (_, LoadMode::CompareOnly) => {
-                        stats.leave_out(LeftOut::Unmerged, entry.db, &entry.key);
+                    (Reply::Int(1), LoadMode::Merge | LoadMode::MergeUnlessChanged) => {
+                        stats.merged += 1;
                     }
+                    (Reply::Int(1), LoadMode::Keep) => stats.newer.add(entry.db, &entry.key),
                     _ => stats.keys += 1,
                 }
             }

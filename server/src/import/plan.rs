@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use steadfast_core::state::load::{LoadRoom, SizeEstimator};
+use steadfast_core::state::load::{KeyId, LoadMode, LoadRoom, SizeEstimator};
 
 use super::ImportError;
 use super::metadata::{Argv, Definition, split_setting};
@@ -27,12 +27,12 @@ pub enum Pass {
     LargeElements(Reverse<u32>),
     /// The other keys, if they are not in a later pass.
     Data,
-    /// In an undo, the unprotected strings without a TTL.
-    Strings,
-    /// In an undo, the other unprotected keys with a TTL.
+    /// In an undo, the evictable keys without a TTL.
+    Evictable,
+    /// In an undo, the evictable keys with a TTL.
     Expiring,
-    /// In an undo, the unprotected lists, sorted sets and streams with a TTL.
-    ExpiringQueues,
+    /// In an undo, the evictable lists, sorted sets and streams.
+    EvictableQueues,
     /// The other lists, sorted sets and streams. Their jobs may refer to all earlier keys.
     Queues,
     /// The queues from which workers are known to take jobs. A job may also refer to a list.
@@ -42,7 +42,7 @@ pub enum Pass {
 impl Pass {
     /// Returns whether the keys yield to later writes, so that they get only free memory.
     pub(super) const fn yields(self) -> bool {
-        matches!(self, Self::Strings | Self::Expiring | Self::ExpiringQueues)
+        matches!(self, Self::Evictable | Self::Expiring | Self::EvictableQueues)
     }
 }
 
@@ -53,10 +53,13 @@ pub trait Selection: Send + Sync {
     fn select_key(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass>;
     /// Returns whether an item that is not a key is loaded.
     fn selects(&self, item: &RdbItem) -> bool;
+    /// Sets [`RdbEntry::removed`] in each part of a selected key before it is sent.
+    fn add_removals(&self, _entry: &mut RdbEntry) {}
 }
 
-/// Selects the whole file.
-pub struct Everything;
+/// Selects the whole file, and loads each key in this mode.
+#[derive(Default)]
+pub struct Everything(pub LoadMode);
 
 /// How much work goes into a plan.
 #[derive(Clone, Copy)]
@@ -70,6 +73,7 @@ pub enum PlanDetail<'a> {
 
 impl Selection for Everything {
     fn select_key(&self, entry: &mut RdbEntry, _: &mut ImportStats) -> Option<Pass> {
+        entry.mode = self.0;
         Some(if entry.is_queue() { Pass::Queues } else { Pass::Data })
     }
 
@@ -92,6 +96,8 @@ pub struct LoadPlan {
     passes: BTreeMap<Pass, PassPlan>,
     /// The pass of each key that has a large element, by offset.
     large_keys: BTreeMap<u64, Pass>,
+    /// The keys with more than [`ELEMENT_BYTES_MAX`], and their sizes.
+    key_sizes: Vec<(KeyId, u64)>,
     table_bytes: u64,
     largest_element: u64,
     databases: u64,
@@ -99,6 +105,8 @@ pub struct LoadPlan {
     has_unfinished_index: bool,
     /// The search indexes that the target has and the file lacks.
     other_indexes: Vec<Argv>,
+    /// The search indexes of the file.
+    indexes: Vec<Argv>,
     settings: BTreeMap<String, String>,
     /// The keys that were skipped or cannot be loaded.
     found: ImportStats,
@@ -119,6 +127,8 @@ impl Planner {
             selection,
             passes: BTreeMap::new(),
             large_keys: BTreeMap::new(),
+            key_sizes: Vec::new(),
+            indexes: Vec::new(),
             table_bytes: 0,
             largest_element: 0,
             databases: 0,
@@ -164,6 +174,7 @@ impl Planner {
                 {
                     plan.other_indexes.retain(|other| *other != args[1..]);
                     add_index(estimator, &args[1..]);
+                    plan.indexes.push(args[1..].to_vec());
                 }
             }
             _ => {}
@@ -189,6 +200,9 @@ impl Planner {
         if entry.part.is_last() {
             plan.passes.entry(*pass).or_default().bytes += *bytes;
             plan.databases = plan.databases.max(entry.db.saturating_add(1));
+            if *bytes > ELEMENT_BYTES_MAX as u64 {
+                plan.key_sizes.push((KeyId::new(entry.db, &entry.key), *bytes));
+            }
             if matches!(pass, Pass::LargeElements(_)) {
                 plan.large_keys.insert(entry.offset, *pass);
             }
@@ -249,10 +263,11 @@ impl LoadPlan {
     /// # Errors
     /// They do not.
     pub fn check_memory(&self, target: &TargetStatus, keeps_data: bool) -> Result<(), ImportError> {
-        Self::check_total_memory(&[self], target, keeps_data)
+        Self::check_total_memory(&[self], target, keeps_data, 0)
     }
 
-    /// Like [`Self::check_memory`], for a target that gets keys from the files of several shards.
+    /// Like [`Self::check_memory`], for a target that gets keys from the files of several shards,
+    /// and keeps `lock_bytes` of its own.
     ///
     /// # Errors
     /// They do not fit.
@@ -260,6 +275,7 @@ impl LoadPlan {
         plans: &[&Self],
         target: &TargetStatus,
         keeps_data: bool,
+        lock_bytes: u64,
     ) -> Result<(), ImportError> {
         let stored_max = target.stored_bytes_max();
         let plans: Vec<_> = plans.iter().filter(|plan| plan.bytes() > 0).collect();
@@ -279,17 +295,51 @@ impl LoadPlan {
             Some((needed, available)) => {
                 Err(ImportError::TooLarge { needed, available, can_evict: target.evicts() })
             }
+            None if checks.iter().any(|(needed, available)| needed + lock_bytes > *available) => {
+                Err(ImportError::NoRoomBesideLocks(lock_bytes))
+            }
             None => Ok(()),
         }
+    }
+
+    /// Returns the keys that the target has no memory to hold twice, while it has all keys of `plans`.
+    pub fn oversized_keys(plans: &[&Self], target: &TargetStatus) -> Vec<KeyId> {
+        let bytes: u64 = plans.iter().map(|plan| plan.bytes() + plan.table_bytes).sum();
+        let spare = target.stored_bytes_max().saturating_sub(bytes);
+        let keys = plans.iter().flat_map(|plan| &plan.key_sizes);
+        keys.filter(|(_, bytes)| *bytes > spare).map(|(key, _)| *key).collect()
+    }
+
+    /// Returns the arguments of FT.CREATE for each search index of the file.
+    pub fn indexes(&self) -> &[Argv] {
+        &self.indexes
+    }
+
+    /// Checks that the target of an undo has room for the keys that do not yield, once it has evicted
+    /// all that it can.
+    ///
+    /// # Errors
+    /// It has not.
+    pub fn check_undo_memory(plans: &[&Self], target: &TargetStatus) -> Result<(), ImportError> {
+        let passes = plans.iter().flat_map(|plan| &plan.passes);
+        let needed: u64 = passes.filter(|(pass, _)| !pass.yields()).map(|(_, it)| it.bytes).sum();
+        let excess: u64 = plans.iter().map(|plan| plan.excess(target)).sum();
+        let limit = target.current_limit().saturating_add(excess + target.evictable_bytes());
+        let available = limit.saturating_sub(target.number("used"));
+        (needed <= available).then_some(()).ok_or(ImportError::NoRoomForUndo { needed, available })
+    }
+
+    /// Returns by how much a target may exceed its limit. Without eviction, the past state may have been
+    /// above it. The estimate of a large value can also be slightly too low.
+    fn excess(&self, target: &TargetStatus) -> u64 {
+        let excess = (self.bytes() + self.bytes() / 256).saturating_sub(target.current_limit());
+        if !target.evicts() && self.is_from_equal_node(target) { excess } else { 0 }
     }
 
     /// Gives each pass its room next to the data of the target. The keys that yield leave the free
     /// memory that the queues after them need.
     pub fn assign_rooms(&mut self, target: &TargetStatus) {
-        // Without eviction, the past state may have been above the limit. The estimate of a large
-        // value can also be slightly too low.
-        let excess = (self.bytes() + self.bytes() / 256).saturating_sub(target.current_limit());
-        let excess = if !target.evicts() && self.is_from_equal_node(target) { excess } else { 0 };
+        let excess = self.excess(target);
         let queues: u64 = self.passes.range(Pass::Queues..).map(|(_, pass)| pass.bytes).sum();
         for (pass, plan) in &mut self.passes {
             plan.room = Some(match excess as i64 {
@@ -309,6 +359,10 @@ impl LoadPlan {
     pub(super) fn pass_of(&self, entry: &mut RdbEntry, stats: &mut ImportStats) -> Option<Pass> {
         let pass = self.selection.select_key(entry, stats)?;
         Some(self.large_keys.get(&entry.offset).copied().unwrap_or(pass))
+    }
+
+    pub(super) fn add_removals(&self, entry: &mut RdbEntry) {
+        self.selection.add_removals(entry);
     }
 
     pub(super) fn selects(&self, item: &RdbItem) -> bool {

@@ -32,8 +32,8 @@ pub struct ImportStats {
     pub keys: u64,
     /// Number of keys that were skipped because they had expired.
     pub expired_keys: u64,
-    /// Number of lock-like keys that were skipped because their holders have lost them.
-    pub skipped_locks: u64,
+    /// The keys that were skipped because they are locks now, or are locks that may have been released.
+    pub skipped_locks: KeyList,
     /// Number of keys that the target already had, with the same value and expiry time.
     pub equal: u64,
     /// The keys that stay as later writes have left them.
@@ -42,12 +42,18 @@ pub struct ImportStats {
     pub deleted_later: KeyList,
     /// Number of collections that were merged with an existing one.
     pub merged: u64,
-    /// Number of collections that were skipped because an earlier undo has restored them.
+    /// Number of keys that were skipped because an earlier undo has restored them.
     pub restored_earlier: u64,
     /// The keys that the target lacks.
     pub left_out: BTreeMap<LeftOut, KeyList>,
     /// Number of the target's keys that were deleted because the source lacks them.
     pub deleted: u64,
+    /// The target's locks that stay although the source lacks them.
+    pub held_locks: KeyList,
+    /// The size of `held_locks` on one target.
+    pub held_lock_bytes: u64,
+    /// Number of selected keys whose slot has been on another shard since the flush.
+    pub in_moved_slots: u64,
     /// Number of function libraries imported from RDB files.
     pub libraries: u64,
     /// Number of replayed commands.
@@ -128,14 +134,16 @@ impl ImportStats {
     pub fn source_keys(&self) -> u64 {
         let present = self.keys + self.merged + self.equal + self.restored_earlier;
         let kept = self.newer.count + self.deleted_later.count;
-        present + kept + self.expired_keys + self.skipped_locks + self.left_out_count()
+        present + kept + self.expired_keys + self.skipped_locks.count + self.left_out_count()
     }
 
     /// Returns a line with names for each kind of key that was not loaded.
     pub fn name_keys(&self) -> impl Iterator<Item = String> {
         let kept = [
             (&self.newer, "not restored, a later write command has used the key", EXAMPLES_MAX),
-            (&self.deleted_later, "not restored, deleted since", NAMES_MAX),
+            (&self.deleted_later, "not restored, deleted or overwritten since", NAMES_MAX),
+            (&self.skipped_locks, "not restored, may be a lock", EXAMPLES_MAX),
+            (&self.held_locks, "not deleted, may be a lock", EXAMPLES_MAX),
         ];
         let left_out = self.left_out.iter().map(|(reason, keys)| match reason {
             LeftOut::Unmerged => (keys, "left out, written since and not merged", NAMES_MAX),
@@ -152,7 +160,7 @@ impl ImportStats {
     /// Adds the keys that a plan has skipped.
     pub fn add_skipped(&mut self, planned: &Self) {
         self.expired_keys += planned.expired_keys;
-        self.skipped_locks += planned.skipped_locks;
+        self.skipped_locks.extend(&planned.skipped_locks);
         self.newer.extend(&planned.newer);
         self.restored_earlier += planned.restored_earlier;
         self.deleted_later.extend(&planned.deleted_later);
@@ -167,6 +175,7 @@ impl ImportStats {
         self.keys += other.keys;
         self.merged += other.merged;
         self.deleted += other.deleted;
+        self.held_locks.extend(&other.held_locks);
         self.equal += other.equal;
         self.libraries = self.libraries.max(other.libraries); // each shard gets a copy
         self.commands += other.commands;

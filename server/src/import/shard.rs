@@ -26,6 +26,10 @@ impl Selection for InSlots {
     fn selects(&self, item: &RdbItem) -> bool {
         self.1.selects(item)
     }
+
+    fn add_removals(&self, entry: &mut RdbEntry) {
+        self.1.add_removals(entry);
+    }
 }
 
 /// The shards that must run a command of the source.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use steadfast_core::base::quoting::split_args;
 use steadfast_core::base::reply::Reply;
+use steadfast_core::entry::FIRST_LEVEL;
 use steadfast_core::shard::SlotSet;
 use steadfast_core::state::memory::headroom;
 
@@ -87,6 +88,16 @@ impl TargetStatus {
     /// Returns [`Self::data_limit`] without the memory that scripts, users and the like take.
     pub(super) fn current_limit(&self) -> u64 {
         self.number("limit")
+    }
+
+    /// Returns how much eviction can free.
+    pub(super) fn evictable_bytes(&self) -> u64 {
+        self.text("evictable").parse().unwrap_or(0)
+    }
+
+    /// Returns the semantics level of the target's cluster.
+    pub(super) fn level(&self) -> u32 {
+        self.text("level").parse().unwrap_or(FIRST_LEVEL)
     }
 
     /// Returns how much the data can grow now.

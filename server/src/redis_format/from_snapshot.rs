@@ -7,9 +7,9 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::Path;
 
-use steadfast_core::machine::StateMachine;
 use steadfast_core::rdb::DeferredValue;
 use steadfast_core::snapshot::{DumpedKey, DumpedPart, SnapshotDecoder};
+use steadfast_core::state::State;
 use tempfile::SpooledTempFile;
 
 use super::write::{RdbCompatibility, RdbFileKind, RdbWriter};
@@ -277,7 +277,7 @@ pub struct ExportedKeys {
 ///
 /// # Errors
 /// See [`export_state`].
-pub fn write_state(machine: &StateMachine, out: &mut dyn Write) -> io::Result<()> {
+pub fn write_state(machine: &State, out: &mut dyn Write) -> io::Result<()> {
     export_state(machine, ExportOptions::default(), out, &|_| ()).map(drop)
 }
 
@@ -286,7 +286,7 @@ pub fn write_state(machine: &StateMachine, out: &mut dyn Write) -> io::Result<()
 /// # Errors
 /// Writing to `out` or to a temporary file fails, or the state does not match its digest.
 pub fn export_state(
-    machine: &StateMachine,
+    machine: &State,
     options: ExportOptions<'_>,
     mut out: &mut dyn Write,
     on_progress: &dyn Fn(u64),
@@ -297,7 +297,7 @@ pub fn export_state(
     converter.json.are_skipped = options.skips_json;
     let keys = |converter: &SnapshotConverter| converter.file.as_ref().map_or(0, |file| file.keys);
     let mut written = Ok(());
-    machine.snapshot(&mut |chunk| {
+    steadfast_core::snapshot::encode(machine, &mut |chunk| {
         if written.is_ok() {
             written = converter.feed(&chunk, &mut out);
             on_progress(keys(&converter));

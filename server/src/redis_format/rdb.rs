@@ -82,6 +82,10 @@ pub struct RdbEntry {
     pub grows_right: bool,
     /// Whether clients take jobs from this key. Only an undo knows that.
     pub has_consumers: bool,
+    /// See [`KeyHeader::is_forced`].
+    pub is_forced: bool,
+    /// See [`KeyHeader::removed`].
+    pub removed: Vec<u8>,
     /// The offset of the value in the input.
     pub offset: u64,
     /// The RDB type and the value, in an encoding of Redis 7.4.
@@ -110,6 +114,8 @@ impl RdbEntry {
             digest,
             grows_right,
             has_consumers,
+            is_forced: self.is_forced,
+            removed: &self.removed,
         }
     }
 }

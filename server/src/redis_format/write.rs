@@ -4,7 +4,6 @@
 use steadfast_core::acl::Users;
 use steadfast_core::base::quoting::quoted;
 
-use steadfast_core::machine::StateMachine;
 use steadfast_core::rdb::{FieldTtlFormat, crc64, put_length};
 use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
@@ -37,9 +36,8 @@ pub enum RdbCompatibility {
 
 impl RdbCompatibility {
     /// Returns the oldest Redis release that can load this state.
-    pub fn of(state: &StateMachine) -> Self {
-        let is_plain = state.databases_in_use().all(|db| state.database_stats(db).subexpiry == 0);
-        if is_plain { Self::Redis70 } else { Self::Redis74 }
+    pub fn of(state: &Replicated) -> Self {
+        if state.has_field_ttls() { Self::Redis74 } else { Self::Redis70 }
     }
 
     /// Returns the compatibility with which Valkey can load the same data.

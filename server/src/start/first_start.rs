@@ -137,7 +137,9 @@ fn files_to_import(
         // The import begins by deleting the node's data, so first verify that the files are
         // complete.
         OpenFiles::open(files.clone())
-            .and_then(|files| files.plan(Box::new(Everything), PlanDetail::Sizes(None), &|_| ()))
+            .and_then(|files| {
+                files.plan(Box::new(Everything::default()), PlanDetail::Sizes(None), &|_| ())
+            })
             .map_err(|error| ImportError::Verification(error.into()))?;
         return Ok(Some(files));
     }
@@ -438,7 +440,7 @@ async fn copy_files(
     restores_users: bool,
 ) -> Result<(), ImportError> {
     let files = OpenFiles::open(files.clone())?;
-    let plan = files.plan(Box::new(Everything), PlanDetail::Order, &|_| ())?;
+    let plan = files.plan(Box::new(Everything::default()), PlanDetail::Order, &|_| ())?;
     let options = CopyOptions {
         existing: ExistingData::Flush,
         room: LoadRoom::UNLIMITED, // as in Redis, `maxmemory` does not keep a node from starting

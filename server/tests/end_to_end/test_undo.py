@@ -66,11 +66,11 @@ def test_a_flush_under_load_is_undone_and_later_writes_are_kept(start_cluster, b
         for writer in writers:
             writer.result()
 
-    assert "matches the node's digests" in tool.stderr and "skipped 1 lock" in tool.stdout
+    assert "matches the node's digests" in tool.stderr
     expected.update({key: value for keys in written for key, value in keys.items()})
     for client in clients:
         assert dict(zip(expected, client.mget(list(expected)))) == expected
-        assert not client.exists("lock")
+        assert client.exists("lock")
 
 
 @pytest.mark.full

@@ -33,7 +33,7 @@ const UNDO_EXAMPLES: &str = "\
 Examples:
   steadfast undo                                   undo the last flush
   steadfast undo --db 1 --dry-run                  count the keys, for database 1
-  steadfast undo --merge 'cart:*'                  also merge these hashes";
+  steadfast undo --merge 'cart:*'                  bring these back in any case";
 const LOAD_EXIT_CODES: &str =
     "Exits with 0 if nothing was left out, with 3 if something was, and with 1 after an error.";
 

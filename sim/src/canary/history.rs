@@ -65,6 +65,15 @@ pub(super) const UNDO_MISSES_DELETION: CanarySpec = CanarySpec::new(
 )
 .found_in("full-restore", 10)
 .alone();
+/// An undo brings back a revoked token.
+pub(super) const UNDO_MISSES_REMOVAL: CanarySpec = CanarySpec::new(
+    "undo-misses-removal",
+    InjectedBug::Product(Canary::UndoMissesRemoval),
+    "undoing a flush brings back an element that was removed by name after the flush",
+    &["undo"],
+)
+.found_in("full-restore", 10)
+.alone();
 /// An undo on a full cache loses acknowledged writes.
 pub(super) const LOAD_IGNORES_LIMIT: CanarySpec = CanarySpec::new(
     "load-ignores-limit",

@@ -541,6 +541,7 @@ pub const ALL: &[CanarySpec] = &[
     history::LOAD_DROPS_LAST_PART,
     history::UNDO_OVERWRITES,
     history::UNDO_MISSES_DELETION,
+    history::UNDO_MISSES_REMOVAL,
     disk::INSTALL_NOT_SAVED,
     disk::RECOVERY_SKIPPED,
     disk::INCARNATION_REUSED,

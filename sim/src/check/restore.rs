@@ -90,8 +90,11 @@ pub struct Undo<'a> {
     pub before: &'a StateMachine,
     /// The state in which the load has ended.
     pub after: &'a StateMachine,
-    /// The keys that were deleted since the flush, and the strings that a write has named.
+    /// The keys that were deleted since the flush, the strings that a write has named, and the locks that
+    /// a script has looked for.
     pub kept: &'a [&'a str],
+    /// The fields and list elements that were removed by name since the flush, each after its key.
+    pub removed: &'a [(&'a str, &'a str)],
     /// The only collection that must be left out because it was written since.
     pub unmerged: &'a str,
     /// The report of the last attempt.
@@ -101,7 +104,7 @@ pub struct Undo<'a> {
 }
 
 impl Undo<'_> {
-    /// Checks the result and the report against the rule in docs/guides/undo.md.
+    /// Checks the result and the report against the rules in docs/guides/undo.md.
     pub fn check(&self) -> Option<Violation> {
         let result = self.check_keys().and_then(|()| self.check_report());
         result.and_then(|()| self.check_memory()).err().map(|text| Violation::new("undo", text))
@@ -118,7 +121,7 @@ impl Undo<'_> {
         let left_out = names_in(self.stats.left_out.values());
         expected.retain(|item, _| {
             let name = name_of(item);
-            !self.past.is_lock_like(0, item)
+            !self.removed.iter().any(|(key, field)| *item == format!("{field} of {key}").as_bytes())
                 && !left_out.contains(&name)
                 && !self.kept.contains(&&*name)
         });
@@ -133,13 +136,16 @@ impl Undo<'_> {
         later.retain(|item, _| !lost.contains(&name_of(item)));
         // A queue has its old elements, and then those since the flush.
         for (key, item) in actual.iter().filter(|(key, _)| expected.contains_key(*key)) {
-            let [old, new, found] =
+            let [past, new, found] =
                 [self.past, self.before, self.after].map(|it| elements(it, key));
-            let once = [&old[..], &new].concat();
-            if found != once && !(self.is_repeated && found == [&old[..], &once].concat()) {
+            let mut old = past.clone();
+            for (_, element) in self.removed.iter().filter(|(it, _)| it.as_bytes() == *key) {
+                old.iter().position(|it| it == element).map(|at| old.remove(at));
+            }
+            if found != [old, new].concat() {
                 return Err(format!("the queue {} is not merged", readable(key)));
             }
-            if found != old {
+            if found != past {
                 later.insert(key.clone(), item.clone());
             }
         }
@@ -149,15 +155,14 @@ impl Undo<'_> {
 
     fn check_report(&self) -> Result<(), String> {
         let (stats, keys) = (self.stats, names_of(&contents(self.past, 0)));
-        let mut reported = names_in([&stats.newer, &stats.deleted_later]);
+        let mut reported = names_in([&stats.newer, &stats.deleted_later, &stats.skipped_locks]);
         // A feed without entries may have nothing to merge.
         reported.retain(|it| {
             !it.starts_with("feed:") || !elements(self.past, it.as_bytes()).is_empty()
         });
         let kept: Names =
             self.kept.iter().map(ToString::to_string).filter(|it| keys.contains(it)).collect();
-        let finds_own_keys = reported != kept || stats.equal + stats.restored_earlier > 0;
-        if !kept.is_subset(&reported) || finds_own_keys && !self.is_repeated {
+        if reported != kept || stats.equal + stats.restored_earlier > 0 && !self.is_repeated {
             return Err(format!("the newer keys are {kept:?}, but the report is {stats:?}"));
         }
         let mut unmerged = names_in(stats.left_out.get(&LeftOut::Unmerged));
@@ -169,25 +174,9 @@ impl Undo<'_> {
         check_total(stats, keys.len())
     }
 
-    /// Checks that only unprotected strings and keys with a TTL have yielded, and that nothing was
-    /// evicted for them.
+    /// Checks that only evictable keys have yielded, and that nothing was evicted for cache entries.
     fn check_memory(&self) -> Result<(), String> {
-        let settings: BTreeMap<_, _> = self.past.settings().all().collect();
-        let is_volatile = settings["maxmemory-policy"].starts_with("volatile");
-        let (mut yielding, mut needed, mut cursor) =
-            (Names::new(), self.past.used_bytes(), Some(0));
-        while let Some(from) = cursor {
-            let next = self.past.scan_keys(0, from, 1000, &mut |key| {
-                let mut patterns = settings["evict-protect-keys"].split_whitespace();
-                let is_cached = key.type_name == TypeName::String && !is_volatile
-                    || self.past.key_usage(0, key.name).expires_at.is_some();
-                if is_cached && !patterns.any(|it| glob::matches(it.as_bytes(), key.name)) {
-                    yielding.insert(name_of(key.name));
-                    needed -= key.bytes;
-                }
-            });
-            cursor = Some(next).filter(|next| *next != 0);
-        }
+        let (yielding, needed) = evictable_keys(self.past, self.before);
         let refused = &names_in(self.stats.left_out.get(&LeftOut::NoFreeMemory)) - &yielding;
         if !refused.is_empty() {
             return Err(format!("these keys have yielded to later writes: {refused:?}"));
@@ -213,6 +202,38 @@ impl Undo<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the keys of `past` that an undo into `target` may leave out, and the most that the others can
+/// take.
+fn evictable_keys(past: &StateMachine, target: &StateMachine) -> (Names, u64) {
+    let settings: BTreeMap<_, _> = past.settings().all().collect();
+    let share = past.configured_limit().unwrap_or(u64::MAX) / 4;
+    let exceeds_share = !settings["maxmemory-policy"].starts_with("volatile")
+        && past.persistent_bytes() + target.persistent_bytes() > share;
+    let (mut yielding, mut needed, mut cursor) = (Names::new(), past.used_bytes(), Some(0));
+    while let Some(from) = cursor.filter(|_| past.evicts()) {
+        let next = past.scan_keys(0, from, 1000, &mut |key| {
+            let mut patterns = settings["evict-protect-keys"].split_whitespace();
+            if patterns.any(|it| glob::matches(it.as_bytes(), key.name)) {
+                return;
+            }
+            let has_ttl = past.key_usage(0, key.name).expires_at.is_some();
+            yielding.extend((has_ttl || exceeds_share).then(|| name_of(key.name)));
+            if has_ttl && key.type_name == TypeName::String && !past.is_lock_like(0, key.name) {
+                needed -= key.bytes;
+            }
+        });
+        cursor = Some(next).filter(|next| *next != 0);
+    }
+    (yielding, needed)
+}
+
+/// Checks that an undo that has refused to load `past` into `target` lacked the memory.
+pub fn check_refused_undo(past: &StateMachine, target: &StateMachine) -> Option<Violation> {
+    let bytes = target.stored_bytes_min() + evictable_keys(past, target).1;
+    let fits = target.memory_limit().is_none_or(|limit| bytes <= limit);
+    fits.then(|| Violation::new("undo", format!("it was refused, but needs only {bytes} bytes")))
 }
 
 /// Returns the elements of a list, or the entries of a stream apart from those that record a load.

@@ -19,10 +19,10 @@ use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
 use steadfast_server::import::feed::ImportStep;
 use steadfast_server::import::files::FileReader;
-use steadfast_server::import::later_writes::LaterWrites;
+use steadfast_server::import::later_writes::LaterReplay;
 use steadfast_server::import::metadata::BackupUsers;
-use steadfast_server::import::past::{KeyFilter, LaterKeys, PastSelection, PastSource};
-use steadfast_server::import::plan::{Everything, PlanDetail, Selection};
+use steadfast_server::import::past::{KeyFilter, LaterKeys, PastSelection, PastSource, Undo};
+use steadfast_server::import::plan::{Everything, LoadPlan, PlanDetail, Selection};
 use steadfast_server::import::report::ImportStats;
 use steadfast_server::redis_format::{RdbItem, RedisFiles, write_state};
 use steadfast_server::replica::sandbox::LuaSandbox;
@@ -51,6 +51,64 @@ const FAULT_DELAY_MS_MAX: u64 = 40;
 const KEYS_PER_CACHE: u64 = 32;
 /// Enough fields for a hash to be loaded in two parts.
 const LARGE_HASH_FIELDS: usize = 1030;
+
+/// The writes before the flush. Registers are protected from eviction, which would hide whether one was
+/// overwritten.
+const OLD_WRITES: &[&str] = &[
+    "MSET register:0 old register:1 old register:2 old register:3 old register:4 old register:5 old",
+    "HSET register:jobs a 1",
+    "HSET register:user a 1",
+    "HSET register:tokens a 1 b 1 c 1 d 1",
+    "SET register:held me NX EX 999",
+    "SET register:released me NX EX 999",
+    "SET register:untimed me NX",
+    "RPUSH merged 1 1 2",
+    "RPUSH emptied 1",
+    "RPUSH deleted 1",
+    "RPUSH processing 1 1 2",
+];
+const LATER_WRITES: &[&str] = &[
+    "FLUSHALL",
+    "SET register:1 new",
+    "EXPIRE register:3 0",
+    "RPUSH merged 1",
+    "RPUSH emptied 1",
+    "LTRIM emptied 1 0",
+    "EVAL return(redis.call('DEL',ARGV[1])) 0 deleted",
+    "LREM processing 1 1",
+    "HSET register:jobs a 2 b 1",
+    "HSET register:user a 2",
+    "HDEL register:tokens a",
+    "HDEL register:large 1029",
+    "EVAL return(redis.call('HDEL','register:tokens','b')) 0",
+    "EVAL return(redis.call('EXISTS',KEYS[1],KEYS[2])) 2 register:released register:0",
+    "EVAL return(redis.call('SET','register:2','new')) 0",
+];
+/// The tool's replay does not have these writes, so the node must remember them.
+const WRITES_DURING_LOAD: &[&str] = &[
+    "DEL register:4",
+    "HDEL register:tokens c",
+    "EVAL redis.call('DEL','register:5')return(redis.call('EXISTS','register:untimed')) 0",
+];
+/// The keys that must not come back.
+const KEPT: &[&str] = &[
+    "register:1",
+    "register:2",
+    "register:3",
+    "register:4",
+    "register:5",
+    "register:released",
+    "register:untimed",
+    "deleted",
+];
+/// The elements that must not come back, each after its key.
+const REMOVED: &[(&str, &str)] = &[
+    ("register:tokens", "a"),
+    ("register:tokens", "b"),
+    ("register:tokens", "c"),
+    ("register:large", "1029"),
+    ("processing", "1"),
+];
 
 type StepResult<T> = Result<T, Box<dyn Error>>;
 
@@ -169,6 +227,8 @@ impl Operator {
         is_smaller: bool,
     ) -> StepResult<Option<Violation>> {
         sleep(PAUSE).await;
+        let mut file = Vec::new();
+        write_state(source, &mut file)?;
         let (stats, _) = self
             .with_retry(async || {
                 let options = CopyOptions {
@@ -180,7 +240,10 @@ impl Operator {
                     ..CopyOptions::default()
                 };
                 let maxmemory = is_smaller.then(|| source.used_bytes() / 4 * 3);
-                load(source, Box::new(Everything), options, maxmemory, async || Ok(())).await
+                load(&file, Box::new(Everything::default()), options, maxmemory, None, async || {
+                    Ok(())
+                })
+                .await
             })
             .await?;
         let violation = restore::check_backup(log, source, &self.state().await, &stats, is_smaller);
@@ -191,75 +254,80 @@ impl Operator {
 
     async fn undo_flush(&self, new_keys: u64) -> StepResult<Option<Violation>> {
         let mut client = self.client("c2");
-        // Registers are protected from eviction, which would hide whether one was overwritten.
         let fields = (0..LARGE_HASH_FIELDS).map(|it| format!(" {it} "));
         let large: String =
             std::iter::once("HSET register:large".to_owned()).chain(fields).collect();
-        let lists = ["RPUSH merged 1 1 2", "RPUSH emptied 1", "RPUSH deleted 1"];
-        let registers =
-            "MSET register:0 old register:1 old register:2 old register:3 old register:4 old";
-        write_lines(
-            &mut client,
-            &[registers, &large, "HSET register:jobs a 1", "HSET register:user a 1"],
-        )
-        .await?;
-        write_lines(&mut client, &lists).await?;
+        write_lines(&mut client, &[&[&*large], OLD_WRITES].concat()).await?;
         let before_flush = self.state().await;
-        write_lines(&mut client, &["FLUSHALL", "SET register:1 new", "EXPIRE register:3 0"])
-            .await?;
-        write_lines(
-            &mut client,
-            &["RPUSH merged 1", "RPUSH emptied 1", "LREM emptied 0 1", "DEL deleted"],
-        )
-        .await?;
-        write_lines(&mut client, &["HSET register:jobs b 1", "HSET register:user b 1"]).await?;
+        write_lines(&mut client, LATER_WRITES).await?;
         let value = "x".repeat((before_flush.settings().maxmemory() / KEYS_PER_CACHE) as usize);
         for number in 0..new_keys {
             write_lines(&mut client, &[&format!("SET new:{number} {value} EX 30")]).await?;
         }
-        // The tool cannot see this write, so the node must protect it.
-        write_lines(&mut client, &["EVAL return(redis.call('SET','register:2','new')) 0"]).await?;
         let before = self.state().await;
-        let ((past, stats), is_repeated) =
-            self.with_retry(async || Box::pin(self.undo()).await).await?;
+        let (stats, is_repeated) = match self.with_retry(async || Box::pin(self.undo()).await).await
+        {
+            Err(error)
+                if matches!(error.downcast_ref(), Some(ImportError::NoRoomForUndo { .. })) =>
+            {
+                return Ok(restore::check_refused_undo(&before_flush, &before));
+            }
+            result => result?,
+        };
+        let disk = self.image.copy().mount();
+        let past = History::open(&disk, &|_| Ok(()))?.state_at(Point::BeforeFlush, None)?.machine;
         if past.revision() < before_flush.revision() {
             return Err("the undo has rebuilt a state that is too old".into());
         }
-        let kept = &["register:1", "register:2", "register:3", "register:4", "deleted"];
         let (past, before, after) = (&past, &before, &self.state_after_load());
-        let (unmerged, stats) = ("register:user", &stats);
-        Ok(restore::Undo { past, before, after, kept, unmerged, stats, is_repeated }.check())
+        let (kept, removed, unmerged, stats) = (KEPT, REMOVED, "register:user", &stats);
+        Ok(restore::Undo { past, before, after, kept, removed, unmerged, stats, is_repeated }
+            .check())
     }
 
-    /// Returns the state before the last flush, and the report of its undo.
-    async fn undo(&self) -> StepResult<(StateMachine, ImportStats)> {
-        let disk = self.image.copy().mount();
+    /// Undoes the last flush, and returns the report.
+    async fn undo(&self) -> StepResult<ImportStats> {
+        let (disk, target) = (self.image.copy().mount(), connect().await?.status().await?.clone());
         let history = History::open(&disk, &|_| Ok(()))?;
-        let past = history.state_at(Point::BeforeFlush, None)?;
-        let (writes, merged) =
-            (LaterWrites::read(&history, &past), vec![b"register:jobs".to_vec()]);
+        let past = LaterReplay::run(&history, (None, None), false, |state| {
+            let (undo, mut file) =
+                (Undo::new(state, &target, vec![b"register:jobs".to_vec()]), Vec::new());
+            write_state(state, &mut file)
+                .map(|()| (PastSource::new(state, LaterKeys::Undo(undo.into())), file))
+        })?;
+        let (exported, replay) = past.machine;
+        let (mut source, file) = exported?;
+        if let LaterKeys::Undo(undo) = &mut source.later {
+            undo.writes = replay.finish().0;
+        }
         let selection = PastSelection::new(
             KeyFilter::default(),
-            Arc::new(PastSource::new(&past.machine, LaterKeys::Undo { writes, merged })),
-            connect().await?.status().await?,
+            Arc::new(source),
+            &target,
             self.clock.wall_ms(),
         );
         let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
-        let undone_flush = Some(past.position.index + 1);
-        let options = CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
-        // The history was read without this deletion, so the node must remember it.
-        let delete = async || {
-            let command = Request::Command(vec!["DEL".into(), "register:4".into()]);
-            match self.client("c3").call(command).await {
-                Outcome::Reply(Value::Int(_)) => Ok(()),
-                Outcome::Reply(_) => Err(ImportError::Protocol),
-                Outcome::NotApplied(cause) | Outcome::Unknown(cause) => {
-                    Err(ImportError::ConnectionLost(io::Error::other(cause)))
+        let options = CopyOptions {
+            existing,
+            when_full,
+            is_undo: true,
+            name: Some(1),
+            ..CopyOptions::default()
+        };
+        let write = async || {
+            for line in WRITES_DURING_LOAD {
+                let command = Request::Command(line.split(' ').map(Vec::from).collect());
+                match self.client("c3").call(command).await {
+                    Outcome::Reply(Value::Int(_)) => {}
+                    Outcome::Reply(_) => return Err(ImportError::Protocol),
+                    Outcome::NotApplied(cause) | Outcome::Unknown(cause) => {
+                        return Err(ImportError::ConnectionLost(io::Error::other(cause)));
+                    }
                 }
             }
+            Ok(())
         };
-        let stats = load(&past.machine, Box::new(selection), options, None, delete).await?;
-        Ok((past.machine, stats))
+        load(&file, Box::new(selection), options, None, Some(past.position.index + 1), write).await
     }
 
     /// Runs a load that a fault may hit, and runs it again if it loses its connection. Returns
@@ -304,23 +372,24 @@ impl Operator {
     }
 }
 
-/// Writes a state to an RDB file, and loads the selected items as the tools do. `maxmemory`
+/// Loads the selected items of an RDB file as the tools do. `maxmemory`
 /// replaces that setting of the file. `after_start` runs before the first key is sent.
 async fn load(
-    state: &StateMachine,
+    file: &[u8],
     selection: Box<dyn Selection>,
     options: CopyOptions,
     maxmemory: Option<u64>,
+    undone_flush: Option<u64>,
     after_start: impl AsyncFnOnce() -> Result<(), ImportError>,
 ) -> StepResult<ImportStats> {
-    let (mut file, mut steps, mut copier) = (Vec::new(), Vec::new(), connect().await?);
-    write_state(state, &mut file)?;
+    let (mut steps, mut copier) = (Vec::new(), connect().await?);
     let files = &RedisFiles::rdb("backup.rdb".as_ref());
-    let reader = FileReader { files, open: &|_| Ok(Box::new(&file[..])) };
+    let reader = FileReader { files, open: &|_| Ok(Box::new(file)) };
     let target = copier.status().await?.clone();
     let keeps_data = options.existing == ExistingData::Keep;
     let mut plan = reader.plan(selection, PlanDetail::Sizes(keeps_data.then_some(&target)))?;
     if keeps_data {
+        LoadPlan::check_undo_memory(&[&plan], &target)?;
         plan.assign_rooms(&target);
     } else {
         plan.check_memory(&plan.apply_settings(target), false)?;
@@ -336,6 +405,7 @@ async fn load(
     })?;
     copier.begin(options).await?;
     copier.start().await?;
+    copier.begin_file(false, undone_flush).await?;
     after_start().await?;
     copier.stats.add_skipped(plan.found());
     for step in steps {

@@ -13,7 +13,6 @@ use crate::base::budget::REPLY_BYTES;
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
 use crate::base::glob;
-use crate::base::number::parse_int;
 use crate::base::reply::Reply;
 use crate::spec::args::{Args, keyword};
 use crate::spec::{
@@ -325,18 +324,6 @@ fn del(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn exists<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let found = args.rest().iter().filter(|key| view.key_info(key).is_some()).count();
     Ok(Reply::Int(found as i64))
-}
-
-/// Returns whether a command can delete its key by setting a deadline at or before the Unix time
-/// `now_ms`, as `EXPIRE key 0` does. The flags of the key do not show that.
-pub(super) fn expires_at_once(spec: &CommandSpec<Handler>, argv: &[&[u8]], now_ms: u64) -> bool {
-    let latest = match spec.name {
-        "EXPIRE" | "PEXPIRE" => 0,
-        "EXPIREAT" => now_ms / 1000,
-        "PEXPIREAT" => now_ms,
-        _ => return false,
-    };
-    matches!(argv, [_, _, time, ..] if parse_int(time).is_some_and(|it| it <= latest as i64))
 }
 
 fn expire(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {

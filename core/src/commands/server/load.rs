@@ -11,11 +11,12 @@ use crate::base::prefetch::PREFETCHED_KEYS_MAX;
 use crate::base::quoting::quoted;
 use crate::base::reply::Reply;
 use crate::commands::options::definition::{fields, non_negative};
+use crate::level_1;
 use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Flags, Keys, categories, flags,
 };
-use crate::state::load::{LoadOption, LoadPhase, LoadRoom, PartKind, decode_records};
+use crate::state::load::{LoadOption, LoadPhase, LoadRoom, NO_NAME, PartKind, decode_records};
 use crate::state::settings::unknown_setting_error;
 use crate::state::tables::indexes::index_definitions;
 use crate::txn::load::{self, RunningLoad};
@@ -54,7 +55,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             categories: categories!(WRITE),
             handler: Handler::Write(begin),
             summary: "Starts a restore or an import on this connection, which then gets a push message for each evicted key.",
-            syntax: "[POSTPONE | UNDO]",
+            syntax: "[POSTPONE | UNDO] [NAME number]",
             since: "0.1.0",
             complexity: "O(1)",
         },
@@ -113,7 +114,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
             flags: FLAGS,
             categories: categories!(),
             handler: Handler::Write(note),
-            summary: "Writes data to the log, where a repeated undo can read it.",
+            summary: "Writes to the log which flush this load undoes, for a repeated undo.",
             syntax: "data",
             since: "0.1.0",
             complexity: "O(1)",
@@ -132,13 +133,13 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
         },
         CommandSpec {
             name: "LOAD|STATUS",
-            arity: Arity::Exactly(2),
+            arity: Arity::AtLeast(2),
             keys: Keys::None,
             flags: FLAGS,
             categories: categories!(),
             handler: Handler::Read(status),
-            summary: "Returns the state of the load, the memory limits, the replicated settings and the search indexes.",
-            syntax: "",
+            summary: "Returns the state of the load, the memory limits, the replicated settings and the search indexes, or the sizes of held locks.",
+            syntax: "[LOCKS key [key ...]]",
             since: "0.1.0",
             complexity: "O(N) for N indexes",
         },
@@ -146,14 +147,17 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
 };
 
 fn abort(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
-    load::end(tx).map(|()| Reply::Ok)
+    load::abort(tx).map(|()| Reply::Ok)
 }
 
 fn begin(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let options = [("POSTPONE", LoadOption::Postpone), ("UNDO", LoadOption::Undo)];
     let (_subcommand, option) = (args.bytes()?, args.consume_one_of(&options));
+    let has_name = !level_1::forgets_interrupted_loads(tx.view().level())
+        && args.consume_one_of(&[("NAME", ())]).is_some();
+    let name = if has_name { Some(non_negative("name", args.int()?)?) } else { None };
     args.end()?;
-    load::begin(tx, option).map(|()| Reply::Ok)
+    load::begin(tx, option, name.filter(|it| *it != NO_NAME)).map(|()| Reply::Ok)
 }
 
 fn configure(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -167,9 +171,9 @@ fn configure(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::Ok)
 }
 
-fn end(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
-    RunningLoad::of(tx)?;
-    abort(tx, args)
+fn end(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
+    RunningLoad::of(tx)?.finish();
+    Ok(Reply::Ok)
 }
 
 /// With `save` rules, FLUSHALL would overwrite the node's dump.rdb, which may be the file that is
@@ -189,9 +193,9 @@ fn room(args: &mut Args<'_>) -> Result<LoadRoom> {
 }
 
 fn keys(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (room, budget) = (room(&mut args)?, tx.budget());
+    let (room, budget, level) = (room(&mut args)?, tx.budget(), tx.view().level());
     let mut loader = RunningLoad::of(tx)?.keys(room);
-    let records = decode_records(args.bytes()?, &budget).ok_or(INVALID_RECORDS)?;
+    let records = decode_records(args.bytes()?, &budget, level).ok_or(INVALID_RECORDS)?;
     if !records.iter().all(|(header, _)| loader.owns(header.key)) {
         return Err(KEY_OF_OTHER_SHARD);
     }
@@ -205,16 +209,29 @@ fn keys(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::bulk_owned(outcomes))
 }
 
-fn note(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
-    RunningLoad::of(tx).map(|_| Reply::Ok)
+/// Replies for each key with its bytes if it may be a held lock, with 0 if it is not, and with nil if it
+/// is missing.
+fn locks<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Reply<'a>> {
+    let size =
+        |key| Ok(load::lock_bytes(view, key)?.map_or(Reply::Nil, |it| Reply::Int(it as i64)));
+    Ok(Reply::Array(keys.iter().copied().map(size).collect::<Result<_>>()?))
+}
+
+fn note(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
+    let load = RunningLoad::of(tx)?;
+    if let Some(index) = args.rest()[1].first_chunk() {
+        load.note_undo(u64::from_be_bytes(*index));
+    }
+    Ok(Reply::Ok)
 }
 
 fn part(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let kinds = [PartKind::Chunk, PartKind::More, PartKind::Last].map(|it| (it.name(), it));
     let (room, number) = (room(&mut args)?, non_negative("index", args.int()?)?);
     let (kind, budget) = (args.consume_one_of(&kinds).ok_or(ReplyError::SYNTAX)?, tx.budget());
+    let level = tx.view().level();
     let mut loader = RunningLoad::of(tx)?.keys(room);
-    let records = decode_records(args.bytes()?, &budget);
+    let records = decode_records(args.bytes()?, &budget, level);
     let Some([(header, bytes)]) = records.as_deref() else { return Err(INVALID_RECORDS) };
     if !loader.owns(header.key) {
         return Err(KEY_OF_OTHER_SHARD);
@@ -227,8 +244,12 @@ fn part(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 /// Replies with a map of strings. Sizes are in bytes, and are empty if there is no limit.
 /// `indexes` has a line with the quoted arguments of FT.CREATE for each search index. Only a shard
 /// has the fields `shard` and `slots`.
-fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
-    let state = load::for_administrator(view)?;
+fn status<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
+    let (state, _subcommand) = (load::for_administrator(view)?, args.bytes()?);
+    if args.consume("LOCKS") {
+        return locks(view, args.rest());
+    }
+    args.end()?;
     let phase = match state.load_phase() {
         None => "none",
         Some(LoadPhase::Running(_)) => "running",
@@ -256,6 +277,9 @@ fn status<'a>(view: &View<'a>, _: Args<'_>) -> Result<Reply<'a>> {
         ("has-users", flag(!state.users().have_only_requirepass())),
         ("evicting", flag(is_evicting)),
         ("used", state.used_bytes().to_string()),
+        ("evictable", state.candidate_bytes().to_string()),
+        ("without-ttl", state.persistent_bytes().to_string()),
+        ("level", state.level().to_string()),
         ("limit", size(state.memory_limit())),
         ("capacity", size(state.gateways.min_capacity())),
     ];

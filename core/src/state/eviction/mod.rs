@@ -9,6 +9,7 @@
 //! The leader evicts until the data is within its limit, and until the *room* is free that gateways
 //! and backfills have asked for.
 
+mod evictable;
 mod groups;
 mod level_1;
 mod patterns;
@@ -31,6 +32,7 @@ use core::ops::RangeInclusive;
 
 use protection::{Pool, Protection, ProtectionLimits};
 
+use super::load::{KeyId, RecordedWrite};
 use super::notify::{EventClass, notify};
 use super::settings::InvalidSettingValue;
 use super::tables::indexes::room_for_backfills;
@@ -349,6 +351,10 @@ pub(crate) fn evict_key(state: &mut State, location: Location, key: &[u8]) {
         }
     }
     state.local.counters.evicted_keys += 1;
+    state
+        .local
+        .writes
+        .push_for_replay(|| RecordedWrite::Evicted(KeyId::new(location.db as u64, key)));
     state.charge_due_item(NAME_COPIES * key.len());
     state.remove(location);
     notify(state, location.db, EventClass::Evicted, "evicted", key);

@@ -4,9 +4,10 @@ use alloc::borrow::Cow;
 use alloc::rc::Rc;
 
 use super::deadlines::POSTPONE_MS;
+use super::removals::Removals;
 use super::{
-    KeyHeader, KeyUsage, LaterWrite, LoadMode, LoadOutcome, LoadRoom, PartKind, compare,
-    later_writes, merge, remove_staged,
+    KeyHeader, KeyId, KeyUsage, KeyUses, LaterWrite, LoadMode, LoadOutcome, LoadRoom, PartKind,
+    RecordedWrite, compare, later_writes, merge, remove_staged,
 };
 use crate::base::budget::{EDIT_BYTES, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
@@ -77,7 +78,8 @@ impl<'a> KeyLoader<'a> {
 
     /// Stores a key whose value is whole.
     pub(crate) fn store(&mut self, header: &KeyHeader<'_>, encoded: &[u8]) -> LoadOutcome {
-        let value = self.admit(header).and_then(|()| self.decode(encoded, false));
+        let admitted = self.admit(header).and_then(|()| self.add_removals(header));
+        let value = admitted.and_then(|()| self.decode(encoded, false));
         let stored = value.and_then(|value| self.store_value(header, value));
         stored.unwrap_or_else(|outcome| outcome)
     }
@@ -97,6 +99,7 @@ impl<'a> KeyLoader<'a> {
             0 => self.admit(header),
             _ => (number == self.load.next_part).then_some(()).ok_or(LoadOutcome::Invalid),
         };
+        let admitted = admitted.and_then(|()| self.add_removals(header));
         let stored = admitted.and_then(|()| self.add_part(header, kind, encoded));
         self.load.next_part = if stored.is_ok() && kind != PartKind::Last { number + 1 } else { 0 };
         if self.load.next_part == 0 {
@@ -133,20 +136,55 @@ impl<'a> KeyLoader<'a> {
         (self.deadline(header) > self.state.stamp.time.0).then_some(()).ok_or(LoadOutcome::Expired)
     }
 
+    /// Returns whether an existing collection gets the loaded elements.
+    fn merges(&self, header: &KeyHeader<'_>) -> bool {
+        header.mode == LoadMode::Merge
+            || header.mode == LoadMode::MergeUnlessChanged
+                && !level_1::records_declared_keys(self.state.level)
+    }
+
     /// Checks that the key may be created or merged, given what clients have written during an undo.
     fn check_later_writes(&self, header: &KeyHeader<'_>) -> Step<()> {
-        match (later_writes::of_key(self.state, self.db, header.key), header.mode) {
+        let effect = later_writes::of_key(self.state, self.db, header.key).map(|it| it.effect);
+        let effect =
+            effect.filter(|it| *it != LaterWrite::Read || header.is_lock() && !header.is_forced);
+        match (effect, header.mode) {
             (Some(LaterWrite::Deleted), _) | (Some(_), LoadMode::Keep) => Err(LoadOutcome::Kept),
             (_, LoadMode::CompareOnly) => Err(LoadOutcome::Unmerged),
-            (None, _) | (Some(LaterWrite::Named), LoadMode::Merge) => Ok(()),
+            (None, _) => Ok(()),
+            (Some(LaterWrite::Named), _) if self.merges(header) => Ok(()),
+            (Some(_), _) if header.is_forced => Ok(()),
             (Some(_), _) => Err(LoadOutcome::Unmerged),
         }
+    }
+
+    fn later_uses(&self, header: &KeyHeader<'_>) -> KeyUses {
+        let recorded = later_writes::of_key(self.state, self.db, header.key);
+        let mut uses = recorded.map_or_else(KeyUses::empty, |it| it.uses);
+        uses.insert(if header.grows_right { KeyUses::GROWS_RIGHT } else { KeyUses::empty() });
+        uses
+    }
+
+    fn add_removals(&mut self, header: &KeyHeader<'_>) -> Step<()> {
+        let key = || KeyId::new(self.db as u64, header.key);
+        let is_added = header.removed.is_empty()
+            || later_writes::record_earlier_removals(self.state, key(), header.removed);
+        is_added.then_some(()).ok_or(LoadOutcome::NoRoom)
+    }
+
+    /// Returns the elements of the loaded `value` that clients have removed, if there can be any.
+    fn find_removals(&self, header: &KeyHeader<'_>, value: &Value) -> Step<Option<Removals>> {
+        let has_any = self.merges(header)
+            && self.later_uses(header).contains(KeyUses::HAS_REMOVALS)
+            && !is_injected(Canary::UndoMissesRemoval);
+        let find = || Removals::find(self.state, KeyId::new(self.db as u64, header.key), value);
+        has_any.then(find).transpose()
     }
 
     /// Checks what can be decided without the loaded value.
     fn admit(&self, header: &KeyHeader<'_>) -> Step<()> {
         self.check_deadline(header)?;
-        if header.digest == 0 || header.mode == LoadMode::Merge {
+        if header.digest == 0 || self.merges(header) {
             return Ok(());
         }
         let Some((_, ItemRef { record, .. })) = self.existing(header.key) else {
@@ -174,13 +212,17 @@ impl<'a> KeyLoader<'a> {
             hash.set_now(self.state.stamp.time.0);
             hash
         });
-        let is_lock = record.is_lock()
-            || record.role == Some(KeyRole::UNTIMED) && level_1::evicts_by_use(self.state.level);
+        let is_lock = record.role.is_some_and(KeyRole::may_be_lock);
         hash.as_ref().map_or(record.value, ValueRef::External).with_value(|existing| {
             match header.mode {
                 _ if is_injected(Canary::UndoOverwrites) => Ok(None),
-                LoadMode::Merge => {
+                mode if self.merges(header) => {
                     self.check_later_writes(header)?;
+                    if mode != LoadMode::Merge
+                        && merge::is_doubtful(value, existing, header, self.state)
+                    {
+                        return Err(LoadOutcome::Unmerged);
+                    }
                     merge::check(value, existing, self.state).map(|()| Some(existing.clone()))
                 }
                 _ if has_same_ttl && compare::is_equal(value, existing, work) => {
@@ -188,7 +230,7 @@ impl<'a> KeyLoader<'a> {
                 }
                 LoadMode::Replace => Ok(None),
                 LoadMode::ReplaceUnlessLock if !is_lock => Ok(None),
-                LoadMode::Compare | LoadMode::CompareOnly
+                LoadMode::MergeUnlessChanged | LoadMode::CompareOnly
                     if !compare::is_subset(value, existing, work) =>
                 {
                     Err(LoadOutcome::Unmerged)
@@ -218,9 +260,16 @@ impl<'a> KeyLoader<'a> {
     }
 
     fn store_value(&mut self, header: &KeyHeader<'_>, mut value: Value) -> Step<LoadOutcome> {
+        if let Some(removals) = self.find_removals(header, &value)? {
+            removals.apply(&mut value);
+        }
         let later = self.check_existing(header, &value)?;
         if let Some(later) = &later {
-            merge::add_later(&mut value, later, header.grows_right);
+            merge::add_later(
+                &mut value,
+                later,
+                self.later_uses(header).contains(KeyUses::GROWS_RIGHT),
+            );
         }
         let (key, record) =
             (header.key, Record::new(value, self.stored_deadline(header, later.as_ref()), 0));
@@ -265,6 +314,8 @@ impl<'a> KeyLoader<'a> {
             }
             self.state.set_restored_usage(self.db, header.key, usage);
         }
+        let (db, key) = (self.db as u64, header.key);
+        self.state.local.writes.push_for_replay(|| RecordedWrite::Loaded(KeyId::new(db, key)));
         notify_loaded(self.state, self.db, header.key);
         Ok(if merged { LoadOutcome::Merged } else { LoadOutcome::Stored })
     }
@@ -369,9 +420,14 @@ impl<'a> KeyLoader<'a> {
             self.state.remove(location);
             return self.store_value(header, copy);
         }
+        if let Some(removals) = value.with_value(|value| self.find_removals(header, value))? {
+            self.state.change(location, |value| (removals.apply(value), true));
+        }
+        let value = self.state.keyspace.item(location).record.value;
         let later = value.with_value(|value| self.check_existing(header, value))?;
         if let Some(later) = &later {
-            let merge = |value: &mut Value| merge::add_later(value, later, header.grows_right);
+            let grows_right = self.later_uses(header).contains(KeyUses::GROWS_RIGHT);
+            let merge = |value: &mut Value| merge::add_later(value, later, grows_right);
             self.state.change(location, |value| (merge(value), true));
         }
         let keys = self.state.key_count(self.db);

@@ -3,8 +3,8 @@
 
 use alloc::vec::Vec;
 
-use super::LoadOutcome;
 use super::compare::is_subset;
+use super::{KeyHeader, LoadOutcome};
 use crate::base::stamp::NEVER;
 use crate::state::State;
 use crate::types::value::Value;
@@ -39,6 +39,23 @@ pub(super) fn check(older: &Value, later: &Value, state: &State) -> Result<(), L
     let may_fit =
         bytes as u64 <= state.budget().available().saturating_add(state.evictable_bytes());
     (may_fit && state.budget().try_reserve(bytes)).then_some(()).ok_or(LoadOutcome::NoRoom)
+}
+
+/// Returns whether `later` may be another object than `older`, or a counter that has started again at 0.
+/// A hash or a set with a deadline is usually a session, a cache entry or a lock, which must not get two
+/// holders.
+pub(super) fn is_doubtful(
+    older: &Value,
+    later: &Value,
+    header: &KeyHeader<'_>,
+    state: &State,
+) -> bool {
+    if header.expires_at.is_some() {
+        return !is_subset(older, later, state.work());
+    }
+    let (Value::Hash(older_hash), Value::Hash(later)) = (older, later) else { return false };
+    state.work().search(older.entries());
+    older_hash.iter().any(|(field, value)| later.as_ref().get(field).is_some_and(|it| it != value))
 }
 
 /// Adds the elements of `later` to `older`. [`check`] must have accepted the two values.

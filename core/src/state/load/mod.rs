@@ -4,8 +4,8 @@
 //! `record`s, and `keys` stores those that fit. A large value arrives in parts and grows in a
 //! database that no client can select, so its key appears only when the value is whole. `compare`
 //! finds the keys that need no change, and `merge` combines a collection with one that was created
-//! after a flush. During an undo, `later_writes` records what clients write. The connection is told
-//! of every eviction (`machine/eviction.rs`).
+//! after a flush. During an undo, `later_writes` records what clients write, and `removals` leaves out
+//! the elements that they have removed. The connection is told of every eviction (`machine/eviction.rs`).
 //!
 //! When the connection ends the load or is lost, the partial value is deleted, and `deadlines` gives
 //! the keys their true expiry times. `estimate` tells a tool in advance how much memory it needs.
@@ -13,27 +13,35 @@
 mod compare;
 pub(crate) mod deadlines;
 mod estimate;
+mod key_id;
 pub(crate) mod keys;
 pub(crate) mod later_writes;
 mod merge;
 mod record;
+mod removals;
 
 pub use compare::large_value_digests;
 pub use deadlines::POSTPONE_MS;
 pub use estimate::SizeEstimator;
-pub use later_writes::LaterWrite;
+pub use key_id::{ElementId, KeyId};
 pub use record::{KeyHeader, LoadMode, LoadOutcome, LoadRoom, PartKind, RecordBatch};
+pub use removals::elements_of;
 
 pub(crate) use record::decode_records;
 
 pub use super::local::lru::KeyUsage;
+pub use super::local::writes::{KeyUses, KeyWrites, LaterWrite, RecordedWrite};
 pub use super::tables::load::LoadPhase;
 
 use super::State;
 use super::pubsub::Subscriber;
 use super::tables::feeds::{feed_load_marker, has_feeds};
-use super::tables::load::{Load, current_load, put_load, retain_excess};
+use super::tables::load::{Load, NameRow, current_load, put_load, retain_excess};
 use crate::keyspace::STAGING_DB;
+use crate::level_1;
+
+/// Stands for an interrupted load without a name, or for several. No named load completes those.
+pub(crate) const NO_NAME: u64 = 0;
 
 /// The option of `LOAD BEGIN`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,8 +52,19 @@ pub(crate) enum LoadOption {
     Undo,
 }
 
-/// Starts a load.
-pub(crate) fn begin(state: &mut State, owner: Subscriber, option: Option<LoadOption>) {
+/// Starts a load. One with a `name` can complete only an interrupted load of that name. One without
+/// replaces all data.
+pub(crate) fn begin(
+    state: &mut State,
+    owner: Subscriber,
+    option: Option<LoadOption>,
+    name: Option<u64>,
+) {
+    if !level_1::forgets_interrupted_loads(state.level) {
+        remember_interruption(state);
+        NameRow::Current.set(state, name);
+    }
+    state.local.writes.push_for_replay(|| RecordedWrite::LoadBegun);
     let postpones_expiry = option == Some(LoadOption::Postpone);
     let load = Load {
         phase: LoadPhase::Running(owner),
@@ -58,6 +77,35 @@ pub(crate) fn begin(state: &mut State, owner: Subscriber, option: Option<LoadOpt
         unfinished_hash: None,
     };
     put_load(state, &load);
+}
+
+/// Keeps the warning about an interrupted load whose row is about to be replaced.
+fn remember_interruption(state: &mut State) {
+    let Some(load) = current_load(state) else { return };
+    let name = NameRow::Current.get(state).unwrap_or(NO_NAME);
+    match NameRow::Interrupted.get(state) {
+        None => NameRow::Interrupted.set(state, Some(name)),
+        Some(other) if other != name && load.databases != 0 => {
+            NameRow::Interrupted.set(state, Some(NO_NAME));
+        }
+        Some(_) => {}
+    }
+}
+
+/// Ends the running load, whose data is complete.
+pub(crate) fn finish(state: &mut State) {
+    let (name, interrupted) = (NameRow::Current.get(state), NameRow::Interrupted.get(state));
+    abort(state);
+    if name.is_some() && name != interrupted {
+        NameRow::Interrupted.set(state, interrupted);
+    }
+}
+
+/// Ends any load, and forgets that one was interrupted.
+pub(crate) fn abort(state: &mut State) {
+    end(state, LoadPhase::Ending);
+    NameRow::Current.set(state, None);
+    NameRow::Interrupted.set(state, None);
 }
 
 /// Deletes these keys of [`STAGING_DB`], if they exist.

@@ -9,6 +9,8 @@ use core::fmt;
 use super::KeyUsage;
 use crate::base::budget::Budget;
 use crate::base::number::parse_int;
+use crate::entry::SEMANTICS_LEVEL;
+use crate::level_1;
 use crate::state::tables::codec::{FieldReader, FieldWriter};
 use crate::types::value::KeyRole;
 
@@ -22,11 +24,13 @@ pub enum LoadMode {
     Keep,
     /// It gets the loaded elements, if both are collections of the same type.
     Merge,
-    /// It is left unchanged. The outcome tells whether it contains the whole loaded value.
-    Compare,
-    /// Like `Compare`, but a missing key stays missing.
+    /// Like `Merge`, but the key is left unchanged if the loaded one has a deadline, or a field with another
+    /// value. At level 1, every existing key is.
+    MergeUnlessChanged,
+    /// It is left unchanged, and a missing key stays missing. The outcome tells whether it contains the
+    /// whole loaded value. Only logs of level 1 have this mode.
     CompareOnly,
-    /// Like `Replace`, but a lock-like key is left unchanged.
+    /// Like `Replace`, but a key that was created with `NX` is left unchanged.
     ReplaceUnlessLock,
 }
 
@@ -35,7 +39,7 @@ impl LoadMode {
         Self::Replace,
         Self::Keep,
         Self::Merge,
-        Self::Compare,
+        Self::MergeUnlessChanged,
         Self::CompareOnly,
         Self::ReplaceUnlessLock,
     ];
@@ -161,12 +165,17 @@ pub struct KeyHeader<'a> {
     pub grows_right: bool,
     /// For [`LoadMode::Merge`], whether clients take jobs from this key.
     pub has_consumers: bool,
+    /// Whether the operator wants the key even if clients may have released or deleted it, from level 2 on.
+    pub is_forced: bool,
+    /// The elements that clients have removed since a flush, from level 2 on. Each has the 8 bytes of its
+    /// [`super::ElementId`], and one for the number of copies.
+    pub removed: &'a [u8],
 }
 
 impl KeyHeader<'_> {
-    /// Returns whether the key is lock-like, or a `BSETNX` lock.
+    /// Returns whether the key was created with `NX` or by `BSETNX`.
     pub fn is_lock(&self) -> bool {
-        KeyRole::from_byte(self.role).is_some_and(KeyRole::is_lock)
+        KeyRole::from_byte(self.role).is_some_and(KeyRole::may_be_lock)
     }
 }
 
@@ -184,10 +193,23 @@ impl RecordBatch {
             Some(KeyUsage::Unused(seconds)) => (3, seconds),
         };
         let (grows_right, has_consumers) = (header.grows_right.into(), header.has_consumers.into());
-        let flags =
-            [usage_kind, header.role, grows_right, has_consumers, header.mode as u8, 0, 0, 0];
+        let has_removed = !header.removed.is_empty();
+        let flags = [
+            usage_kind,
+            header.role,
+            grows_right,
+            has_consumers,
+            header.mode as u8,
+            has_removed.into(),
+            header.is_forced.into(),
+            0,
+        ];
         self.0.bytes(header.key).number(header.expires_at.map_or(0, |at| at.max(1)));
-        self.0.number(u64::from_le_bytes(flags)).number(usage).number(header.digest).bytes(value);
+        self.0.number(u64::from_le_bytes(flags)).number(usage).number(header.digest);
+        if has_removed {
+            self.0.bytes(header.removed);
+        }
+        self.0.bytes(value);
     }
 
     /// Takes the encoded records.
@@ -198,13 +220,18 @@ impl RecordBatch {
     /// Returns the headers of encoded records.
     pub fn headers(records: &[u8]) -> impl Iterator<Item = KeyHeader<'_>> {
         let mut fields = FieldReader::new(records);
-        core::iter::from_fn(move || decode_record(&mut fields)).map(|(header, _)| header)
+        core::iter::from_fn(move || decode_record(&mut fields, SEMANTICS_LEVEL))
+            .map(|(header, _)| header)
     }
 }
 
-fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a [u8])> {
+fn decode_record<'a>(
+    fields: &mut FieldReader<'a>,
+    level: u32,
+) -> Option<(KeyHeader<'a>, &'a [u8])> {
     let (key, expires_at) = (fields.bytes()?, Some(fields.number()?).filter(|at| *at > 0));
-    let [usage_kind, role, grows_right, has_consumers, mode, ..] = fields.number()?.to_le_bytes();
+    let [usage_kind, role, grows_right, has_consumers, mode, has_removed, is_forced, _] =
+        fields.number()?.to_le_bytes();
     let usage = match (usage_kind, fields.number()?) {
         (0, _) => None,
         (1, seconds) => Some(KeyUsage::Idle(seconds)),
@@ -214,8 +241,21 @@ fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a
     };
     let (grows_right, has_consumers) = (grows_right > 0, has_consumers > 0);
     let (mode, digest) = (*LoadMode::ALL.get(usize::from(mode))?, fields.number()?);
-    let header =
-        KeyHeader { key, expires_at, usage, role, mode, digest, grows_right, has_consumers };
+    let [has_removed, is_forced] =
+        [has_removed, is_forced].map(|flag| flag > 0 && !level_1::records_declared_keys(level));
+    let removed = if has_removed { fields.bytes()? } else { &[] };
+    let header = KeyHeader {
+        key,
+        expires_at,
+        usage,
+        role,
+        mode,
+        digest,
+        grows_right,
+        has_consumers,
+        is_forced,
+        removed,
+    };
     Some((header, fields.bytes()?))
 }
 
@@ -223,12 +263,13 @@ fn decode_record<'a>(fields: &mut FieldReader<'a>) -> Option<(KeyHeader<'a>, &'a
 pub(crate) fn decode_records<'a>(
     bytes: &'a [u8],
     budget: &Budget,
+    level: u32,
 ) -> Option<Vec<(KeyHeader<'a>, &'a [u8])>> {
     /// The decoded record, and the slot entry and the undo record of its key.
     const RECORD_BYTES: usize = 368;
     let (mut fields, mut records) = (FieldReader::new(bytes), Vec::new());
     while !fields.is_empty() {
-        let record = decode_record(&mut fields)?;
+        let record = decode_record(&mut fields, level)?;
         budget.try_reserve(RECORD_BYTES + record.0.key.len()).then(|| records.push(record))?;
     }
     Some(records)

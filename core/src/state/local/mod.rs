@@ -7,6 +7,7 @@ pub(crate) mod lru;
 pub(crate) mod observed_messages;
 pub mod stats;
 pub mod tracking;
+pub(crate) mod writes;
 
 use core::cell::{Cell, RefCell};
 
@@ -15,6 +16,7 @@ use lru::Lru;
 use observed_messages::ObservedMessages;
 use stats::{KeyspaceStats, Statistics};
 use tracking::AccessRecorder;
+use writes::WriteRecorder;
 
 use super::eviction::{EvictedNames, Surveys};
 use crate::base::stamp::UnixMillis;
@@ -30,6 +32,7 @@ pub(crate) struct LocalState {
     pub(crate) counters: Statistics,
     /// The keys that the running request has read and changed.
     pub(crate) tracking: AccessRecorder,
+    pub(crate) writes: WriteRecorder,
     pub(crate) messages: ObservedMessages,
     /// Read-only scripts that only this node has run.
     pub(crate) scripts: LocalScriptCache,

@@ -22,6 +22,7 @@ pub(crate) struct Savepoint {
     lookups: LookupCounts,
     ready: usize,
     observed_messages: usize,
+    recorded_writes: usize,
     routed_messages: usize,
     committed_revision: u64,
     /// `(revision, total bytes of all keys and indexes)`. The rollback must restore both values.
@@ -204,6 +205,7 @@ impl State {
             ready: self.request.ready.len(),
             routed_messages: self.request.messages.routed_count(),
             observed_messages: self.local.messages.len(),
+            recorded_writes: self.local.writes.len(),
             committed_revision: self.pending.committed_revision,
             expected: (self.revision, self.charged_bytes()),
         }
@@ -214,6 +216,7 @@ impl State {
         self.mutate(|state| {
             state.roll_back(savepoint.mark);
             state.local.messages.truncate(savepoint.observed_messages);
+            state.local.writes.truncate(savepoint.recorded_writes);
             state.pending.undo.reset_copied_bytes(savepoint.copied);
             // Eviction commits in the middle of its request.
             if state.pending.committed_revision == savepoint.committed_revision

@@ -1,4 +1,4 @@
-//! The row of the load that is running or has not ended cleanly (`state/load`), and the row that
+//! The rows of the loads that are running or have not ended cleanly (`state/load`), and the row that
 //! lets a restored backup stay above the memory limit.
 
 use alloc::vec::Vec;
@@ -104,6 +104,37 @@ pub(in crate::state) fn put_load(state: &mut State, load: &Load) {
         fields.number(hash.db as u64).bytes(&hash.key).number(hash.postponed_from);
     }
     put_row(state, TableId::Load, b"", deadline, fields.finish());
+}
+
+/// A row with the name of a load.
+#[derive(Clone, Copy)]
+pub(in crate::state) enum NameRow {
+    /// The load of [`current_load`].
+    Current,
+    /// An earlier load that was interrupted.
+    Interrupted,
+}
+
+impl NameRow {
+    const fn key(self) -> &'static [u8] {
+        match self {
+            Self::Current => b"name",
+            Self::Interrupted => b"interrupted",
+        }
+    }
+
+    pub(in crate::state) fn get(self, state: &Replicated) -> Option<u64> {
+        FieldReader::new(&state.tables.get(TableId::Load).get(self.key())?.value).number()
+    }
+
+    pub(in crate::state) fn set(self, state: &mut State, name: Option<u64>) {
+        if let Some(name) = name {
+            let row = FieldWriter::default().number(name).finish();
+            put_row(state, TableId::Load, self.key(), NEVER, row);
+        } else if self.get(state).is_some() {
+            delete_row(state, TableId::Load, self.key());
+        }
+    }
 }
 
 /// Lets the data stay above its limit until it grows, or the limit changes.

@@ -256,7 +256,9 @@ fn flush_in_a_gap_is_not_mistaken_for_an_earlier_one() {
     let error = error_of(&format!("{line} before-flush"));
     assert!(error.contains("a later flush may be in a part"), "{error}");
     let named = error.split('`').nth(1).expect("the error names the earlier flush");
-    assert_eq!(run(&format!("{line} {named}")).0, "restored 1 key");
+    let error = error_of(&format!("{line} {named} --missing-only"));
+    assert!(error.contains("lacks entries") && error.contains("--accept-gap"), "{error}");
+    assert_eq!(run(&format!("{line} {named} --missing-only --accept-gap")).0, "restored 1 key");
 }
 
 #[test]
@@ -656,11 +658,9 @@ fn archive_follows_a_node_and_restores_after_its_loss() {
 }
 
 #[test]
-fn a_restore_includes_pending_jobs_and_locks_on_request() {
+fn undo_includes_pending_jobs_and_locks() {
     let mut setup = Setup::new(&[]);
     setup.send("QUEUE SET q, LPUSH q job, BRPOP q 0, BSETNX lock a 9000000 0, SET key 1, FLUSHALL");
-    assert_eq!(setup.restore("before-flush --missing-only"), "restored 2 keys, skipped 1 lock");
-    assert_eq!(setup.send("LRANGE q 0 -1, EXISTS lock"), "[job], 0");
-    setup.restore("before-flush --missing-only --with-locks");
+    assert_eq!(setup.restore("before-flush --missing-only"), "restored 3 keys");
     assert_eq!(setup.send("LRANGE q 0 -1, GET lock"), "[job], a");
 }

@@ -262,7 +262,7 @@ fn first_start_evicts_whole_keys_of_a_larger_volume() {
 
 #[test]
 fn undo_on_a_full_cache_keeps_later_writes_and_queues() {
-    for policy in ["allkeys-lru", "allkeys-random", "noeviction"] {
+    for policy in ["allkeys-lru", "allkeys-random"] {
         let site = Site::new(&["--maxmemory", "4mb", "--maxmemory-policy", policy]);
         site.fill("RPUSH jobs", 500);
         site.fill("SET old:#", 1400);
@@ -411,29 +411,160 @@ fn first_start_evicts_expired_keys_first() {
 fn undo_merges_emptied_collections_and_names_those_that_it_leaves_out() {
     let site = Site::new(&[]);
     site.run("RPUSH jobs a a; ZADD due 1 a; SADD admins ann bob; HSET cart a 1; HSET same a 1");
-    site.run("XADD s 5 n 1; RPUSH retyped 1; HSET job:1 data old; FLUSHALL");
+    site.run("XADD s 5 n 1; RPUSH retyped 1; HSET job:1 data old owner ann; FLUSHALL");
     site.run("RPUSH jobs a; LREM jobs 0 a; ZREM due a; SREM admins bob; HSET cart b 2");
     site.run("XADD s 5 n 2; SADD retyped 1; HSET same a 1 b 2; HSET job:1 data new");
     let text = site.undo(LEFT_OUT);
-    assert!(text.contains("restored 2 keys, kept 1 newer key, left out 5 keys"), "{text}");
+    let counts = "restored 1 key, merged 1 collection, kept 3 newer keys, left out 3 keys";
+    assert!(text.contains(counts), "{text}");
+    let left_out = text.lines().find(|it| it.starts_with("left out")).expect("keys are named");
+    assert!(["`s`", "`retyped`", "`job:1`"].iter().all(|it| left_out.contains(it)), "{text}");
+    let lengths = || ["LLEN jobs", "ZCARD due", "SCARD admins", "HLEN cart"].map(|it| site.run(it));
+    assert_eq!(
+        (lengths(), &*site.run("HLEN job:1")),
+        (["0", "0", "1", "2"].map(String::from), "1")
+    );
+    site.run("DEL s retyped");
+    let text = tool(&site.node, "undo --merge job:* --dir", site.dir.path(), 0);
     assert!(
-        ["`admins`", "`cart`", "`s`", "`retyped`", "`job:1`"].iter().all(|it| text.contains(it)),
+        text.contains("skipped 2 previously restored keys") && !text.contains("`cart`"),
         "{text}"
     );
-    let lengths = || ["LLEN jobs", "ZCARD due", "SCARD admins", "HLEN cart"].map(|it| site.run(it));
-    assert_eq!(lengths(), ["2", "1", "0", "1"]);
-    site.run("DEL s retyped admins job:1");
-    tool(&site.node, "undo --merge c* --dir", site.dir.path(), 0);
-    assert_eq!(lengths(), ["2", "1", "0", "2"]);
+    assert_eq!(site.run("HMGET job:1 data owner"), "[new ann]");
 }
 
 #[test]
-fn repeated_undo_restores_only_the_queues_that_were_left_out() {
+fn undo_leaves_out_the_elements_that_were_removed_by_name() {
+    let old = "ZADD z 1 a 2 b 3 c; SADD s a b c; HSET h a 1 b 1 c 1 d 1; RPUSH l a a a b b c; RPUSH gone a; \
+               XADD x 1 n 1; XADD x 2 n 2; XADD x 3 n 3; XGROUP CREATE x g 0; XGROUP CREATE x slow 0; \
+               XREADGROUP GROUP g ann STREAMS x >";
+    let later = "ZADD z 9 a 9 new; ZREM z a; EVAL redis.call('ZREM','z','b') 0; SREM s a; SADD s b; SMOVE s t b; \
+                 HDEL h a; HGETDEL h FIELDS 1 b; HEXPIRE h 0 FIELDS 1 c; LREM l 2 a; LREM l 0 b; LREM gone 1 a; \
+                 XACK x g 1; XDEL x 2-0; XACKDEL x g ACKED IDS 1 3";
+    let (site, expected) = (Site::new(&[]), Site::new(&[]));
+    for (site, between) in [(&site, "FLUSHALL"), (&expected, "PING")] {
+        site.fill("HSET large #", 3000); // is loaded in parts
+        site.run(&[old, between, later, "HDEL large 0 1500 2999 missing"].join("; "));
+    }
+    site.undo(0);
+    for line in [
+        "ZRANGE z 0 -1",
+        "SMEMBERS s",
+        "SMEMBERS t",
+        "HGETALL h",
+        "LRANGE l 0 -1",
+        "EXISTS gone",
+        "XRANGE x - +",
+        "XPENDING x g",
+        "HLEN large",
+        "HMGET large 0 1500 2999",
+    ] {
+        assert_eq!(site.run(line), expected.run(line), "{line}");
+    }
+}
+
+#[test]
+fn undo_follows_what_scripts_and_transactions_have_done() {
+    let site = Site::new(&[]);
+    site.run(
+        "MSET built 1 read 1 aborted 1 copied 1; RPUSH queue 1; RPUSH failed 1; RPUSH moved 1 2",
+    );
+    site.run("SELECT 1; SET other 1; FLUSHALL");
+    site.run("EVAL redis.call('DEL','bu'..ARGV[1],'queue') 0 ilt; EVAL return(redis.call('GET',KEYS[1])) 1 read");
+    site.run("EVAL redis.call('SELECT',1)redis.call('DEL','other') 0; RENAME missing failed");
+    site.run(
+        "WATCH x; SET x 3; MULTI; DEL aborted; EXEC; COPY x copied DB 2; FENCED lock 1 DEL failed",
+    );
+    site.run("LPUSH source 3; LMOVE source moved LEFT RIGHT");
+    site.undo(0);
+    let found = [
+        "EXISTS built queue",
+        "SELECT 1; DBSIZE",
+        "EXISTS read aborted copied failed",
+        "LRANGE moved 0 -1",
+    ];
+    assert_eq!(found.map(|line| site.run(line)), ["0", "0", "4", "[1 2 3]"]);
+}
+
+#[test]
+fn undo_restores_locks_unless_a_script_has_looked_for_them() {
+    let site = Site::new(&[]);
+    site.run("SET paid 1 NX EX 9999; SET held me NX; SET timed me NX EX 9999; SET untimed me NX");
+    site.run("SETNX balance 1; INCRBY balance 9; FLUSHALL");
+    for key in ["timed", "untimed", "balance"] {
+        site.run(&format!(
+            "EVAL if(redis.call('GET',KEYS[1])=='me')then\tredis.call('DEL',KEYS[1])end 1 {key}"
+        ));
+    }
+    let text = site.undo(0);
+    assert!(
+        text.contains("restored 3 keys, skipped 2 locks") && text.contains("`untimed`"),
+        "{text}"
+    );
+    assert_eq!(site.run("EXISTS paid held balance"), "3");
+    tool(&site.node, "undo --with-locks --dir", site.dir.path(), 0);
+    assert_eq!(site.run("DBSIZE"), "5");
+}
+
+#[test]
+fn undo_restores_balances_into_a_cache_that_has_refilled() {
+    for ttl in ["SET new:#", "SETEX new:# 9999"] {
+        let site = Site::new(&CACHE);
+        site.fill("SET page:#", 1500);
+        site.fill("SET balance:#", 100);
+        site.run("FLUSHALL");
+        (0..5).for_each(|round| site.fill(&ttl.replace('#', &format!("{round}:#")), 500));
+        site.undo(LEFT_OUT);
+        assert_eq!(site.count("balance:*"), 100, "{ttl}");
+    }
+}
+
+#[test]
+fn restore_that_does_not_fit_beside_the_locks_changes_nothing() {
+    let (source, target) = (Site::new(&[]), Site::new(&CACHE));
+    source.fill("SET key:#", 1500);
+    target.fill("SETNX added:#", 1000);
+    target.run("SET own 1");
+    let file = source.backup();
+    assert!(tool(&target.node, "restore --empty-first", &file, 1).contains("--with-locks"));
+    assert_eq!(target.count("*"), 1001);
+    tool(&target.node, "restore --empty-first --with-locks", &file, 0);
+    assert_eq!(target.count("*"), 1500);
+}
+
+#[test]
+fn restore_of_a_file_keeps_held_locks_and_deletes_only_what_the_file_lacks() {
+    let site = Site::new(&[]);
+    site.run("MSET same 1 changed 1; SET lock old NX EX 9999; FT.CREATE kept SCHEMA a TAG");
+    let file = site.backup();
+    site.run("MSET changed 2 later 1; DEL lock; SET lock new NX; SET other me NX EX 9999; FT.CREATE later SCHEMA b TAG");
+    let mut watcher = site.node.client();
+    query(&mut watcher, "WATCH same lock other");
+    let text = tool(&site.node, "restore --empty-first", &file, 0);
+    assert!(
+        text.contains("restored 1 key, found 1 equal key, skipped 2 locks, deleted 1"),
+        "{text}"
+    );
+    assert_eq!(
+        [site.run("MGET changed lock other"), site.run("FT._LIST")],
+        ["[1 new me]", "[kept]"]
+    );
+    assert_eq!(["MULTI", "DBSIZE", "EXEC"].map(|line| query(&mut watcher, line))[2], "[4]");
+    tool(&site.node, "restore --empty-first --with-locks", &file, 0);
+    assert_eq!([site.run("GET lock"), site.run("DBSIZE")], ["old", "3"]);
+}
+
+#[test]
+fn undo_that_has_no_room_changes_nothing_and_can_be_done_in_parts() {
     let site = Site::new(&["--maxmemory", "4mb"]);
     site.fill("RPUSH large", 1500);
     site.run("RPUSH drained 1; RPUSH jobs 1 2; FLUSHALL");
     site.fill("SET new:#", 1000);
-    site.undo(LEFT_OUT);
+    for line in [UNDO, "undo --dry-run --dir"] {
+        assert!(tool(&site.node, line, site.dir.path(), 1).contains("--match"));
+    }
+    assert_eq!((site.count("*"), site.is_marked()), (1000, false));
+    tool(&site.node, "undo --match [dj]* --dir", site.dir.path(), 0);
     site.run("LPOP drained; LPOP jobs; CONFIG SET maxmemory 0");
     site.undo(0);
     let lengths = ["drained", "jobs", "large"].map(|key| site.run(&format!("LLEN {key}")));
@@ -491,8 +622,9 @@ fn undo_restores_the_unacknowledged_jobs_of_celery() {
     let site = Site::new(&CACHE);
     let take = |tag| format!("MULTI; ZADD unacked_index 1 {tag}; HSET unacked {tag} job; EXEC");
     site.run(&format!("{}; {}; FLUSHALL; {}", take(1), take(2), take(3)));
+    site.run("MULTI; ZREM unacked_index 1; HDEL unacked 1; EXEC");
     site.undo(0);
-    assert_eq!(["HLEN unacked", "ZCARD unacked_index"].map(|line| site.run(line)), ["3", "3"]);
+    assert_eq!(["HLEN unacked", "ZCARD unacked_index"].map(|line| site.run(line)), ["2", "2"]);
 }
 
 #[test]
@@ -522,7 +654,7 @@ fn undo_evicts_cache_entries_for_the_data_of_jobs() {
     let site = Site::new(&CACHE);
     site.fill("HSET rq:job:# data", 20);
     site.fill("SETEX own:# 9999", 20);
-    (0..20).for_each(|id| drop(site.run(&format!("EXPIRE rq:job:{id} 9999; RPUSH jobs {id}"))));
+    (0..20).for_each(|id| drop(site.run(&format!("RPUSH jobs {id}"))));
     site.run("FLUSHALL");
     (0..5).for_each(|round| site.fill(&format!("SET new:{round}:#"), 500));
     tool(&site.node, "undo --merge own:* --dir", site.dir.path(), 0);
@@ -530,15 +662,17 @@ fn undo_evicts_cache_entries_for_the_data_of_jobs() {
 }
 
 #[test]
-fn undo_warns_if_its_history_ends_early() {
+fn undo_refuses_a_history_that_ends_early() {
     let (site, archive) = (Site::new(&[]), TempDir::new());
     site.run("SET session 1; FLUSHALL");
     let mut archiver = steadfast(&["archive", "--once", "--dir"]);
     let archived = archiver.arg(site.dir.path()).arg("--to").arg(archive.path()).output();
     assert!(archived.expect("the tool starts").status.success());
     site.run("DEL session");
-    assert!(!site.undo(0).contains("ends at entry"));
-    assert!(tool(&site.node, UNDO, archive.path(), 0).contains("ends at entry"));
+    assert!(tool(&site.node, UNDO, archive.path(), 1).contains("--accept-gap"));
+    assert_eq!((site.count("*"), site.is_marked()), (0, false));
+    tool(&site.node, "undo --accept-gap --dir", archive.path(), 0);
+    assert_eq!(site.count("*"), 1);
 }
 
 #[test]
@@ -587,9 +721,10 @@ fn undos_at_the_same_time_restore_a_queue_once() {
 #[test]
 fn going_back_keeps_a_lock_that_is_held_now() {
     let site = Site::new(&[]);
-    site.run("SET lock old; FLUSHALL; SET lock new NX EX 9999");
-    tool(&site.node, "restore --to before-flush --dir", site.dir.path(), 0);
-    assert_eq!(site.run("GET lock"), "new");
+    site.run("MSET lock old untimed old; SET released old NX; FLUSHALL");
+    site.run("SET lock new NX EX 9999; SET untimed new NX; SET later new NX EX 9999");
+    tool(&site.node, "restore --to before-flush --empty-first --dir", site.dir.path(), 0);
+    assert_eq!([site.run("MGET lock untimed later"), site.run("DBSIZE")], ["[new new new]", "3"]);
     tool(&site.node, "restore --to before-flush --with-locks --dir", site.dir.path(), 0);
     assert_eq!(site.run("GET lock"), "old");
 }
@@ -663,10 +798,11 @@ fn users_come_only_into_a_new_cluster_or_on_request() {
 #[test]
 fn queue_that_may_have_been_deleted_is_left_out_until_it_is_chosen() {
     let site = Site::new(&[]);
-    site.run("RPUSH a 1; RPUSH b 1; RPUSH c 1; ZADD d 1 a; FLUSHALL; ZUNIONSTORE d 2 d more");
-    site.run("RENAME missing a; FENCED lock 1 DEL b; WATCH x; SET x 1; MULTI; DEL c; EXEC");
+    site.run("RPUSH a 1; ZADD d 1 a; SADD r old; HSET l ann 1; EXPIRE l 9999; FLUSHALL");
+    site.run("ZUNIONSTORE d 2 d more; EXPIRE a 0 XX; SADD r new; RENAME r revoked; HSET l bob 1");
     assert!(site.undo(LEFT_OUT).contains("restored 0 keys, left out 4 keys"));
     assert!(
-        tool(&site.node, "undo --merge ? --dir", site.dir.path(), 0).contains("restored 4 keys")
+        tool(&site.node, "undo --merge ? --dir", site.dir.path(), 0)
+            .contains("restored 3 keys, merged 1")
     );
 }

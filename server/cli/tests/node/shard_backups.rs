@@ -196,7 +196,9 @@ fn history_of_all_shards_follows_a_move() {
     let both = format!("--dir {dir}/b1 --dir {dir}/a1");
     check(a, &format!("restore --to 5 {both}"), 1, "numbers its own entries");
     check(a, &format!("restore --to latest --dir {dir}/a1 --dir {dir}/a1"), 1, "the same shard");
-    check(a, &format!("restore --to before-flush --missing-only {both}"), 0, "restored 2 keys");
+    check(a, &format!("undo {both}"), 1, "the slots of 1 key have moved");
+    expect(&shards, 1, "EXISTS foo", "0");
+    check(a, &format!("undo --accept-gap {both}"), 0, "restored 2 keys");
     expect(&shards, 1, "GET bar", "secret-bar");
     expect(&shards, 1, "GET foo", "secret-foo");
     // Both states have the slot of `bar`, and that of shard b is the later one.

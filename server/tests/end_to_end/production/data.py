@@ -187,7 +187,7 @@ class Data:
     def __init__(self, client, is_plain):
         self._is_plain, self._job_holders = is_plain, []
         self._locks = LOCKS if is_plain else LOCKS + FAIR_LOCKS
-        self._has_locks, self._has_cache, self._share = True, True, 0.9  # the application's writes evict a few entries
+        self._has_cache, self._share = True, 0.9  # the application's writes evict a few entries
         sample = _fill_redis(client) if is_plain else _fill(client)
         client.lpush(QUEUE, *JOBS)
         for_each(client, LOCKS, lambda key: ("SET", key, text_of(key, 32), "NX", "EX", TTL_SECONDS))
@@ -211,9 +211,6 @@ class Data:
             holder.brpop(QUEUE)
         assert len(client.execute_command("QUEUE", "PENDING", QUEUE)) == PENDING_JOBS, "the jobs are not pending"
 
-    def expect_no_locks(self):
-        self._has_locks = False
-
     def expect_no_cache(self):
         self._has_cache = False
 
@@ -234,7 +231,7 @@ class Data:
     def _check_locks(self, client):
         for key in self._locks:
             owner = client.get(key)
-            assert owner == (text_of(key, 32) if self._has_locks else None), f"{key} has the owner {owner}"
+            assert owner == text_of(key, 32), f"{key} has the owner {owner}"
             assert not owner or 0 < client.ttl(key) <= TTL_SECONDS, f"{key} has a wrong TTL"
 
     def _check_jobs(self, client):

@@ -124,7 +124,6 @@ def _with_names(run, command):
 def _undo(run, command, refills=False):
     client = run.client()
     client.flushall()
-    run.data.expect_no_locks()
     if refills:
         refill(client)
         run.data.expect_no_cache()

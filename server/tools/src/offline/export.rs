@@ -186,7 +186,7 @@ fn load_state(dir: &Path) -> Result<(StateMachine, String), ExportError> {
         Some(error @ DigestError::OtherVersion(_)) => eprintln!("warning: {error}"),
         None => {}
     }
-    past::note_shard(&machine);
+    past::note_shard(machine.shard());
     let note = if log.voters().ids().count() > 1 {
         format!(
             ". This is one member's log, up to entry {end}; other members may have later writes. \

@@ -308,7 +308,7 @@ fn print_snapshot(dir: &str, print: &mut impl FnMut(&OutputLine)) -> Result<(), 
     let (meta, chunks) = recovered.snapshot.as_ref().ok_or(InspectError::NoSnapshot)?;
     let machine = StateMachine::restore(&mut chunks.iter().map(|chunk| &chunk[..]));
     let machine = machine.map_err(InspectError::Snapshot)?;
-    super::past::note_shard(&machine);
+    super::past::note_shard(machine.shard());
     let description = format!("snapshot of {} bytes", meta.bytes);
     print(&OutputLine {
         entry: Some(meta.index),

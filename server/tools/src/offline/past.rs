@@ -9,13 +9,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use steadfast_core::machine::StateMachine;
+use steadfast_core::shard::Layout;
 use steadfast_replication::ports::{Clock, Disk};
 use steadfast_replication::storage::{
     ArchiveFile, HistoryReader, LogConfig, LogRecord, StoreError,
 };
 use steadfast_server::config::Config;
 use steadfast_server::history::{History, HistoryError, PastState, Point, cluster_id};
-use steadfast_server::import::later_writes::LaterWrites;
+use steadfast_server::import::later_writes::LaterReplay;
 use steadfast_server::os::{
     FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir, temporary_dir_on_disk,
 };
@@ -113,10 +114,13 @@ impl DirArgs {
 
 /// Returns whether a node is running in `path`.
 pub(crate) fn is_running(path: &Path) -> bool {
-    // An archiver locks its archive in the same way.
-    is_data_directory(path)
-        && File::open(path.join(LOCK_FILE))
-            .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    is_data_directory(path) && is_locked(path)
+}
+
+/// Returns whether a node or an archiver is running in `path`.
+fn is_locked(path: &Path) -> bool {
+    File::open(path.join(LOCK_FILE))
+        .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// Returns whether `path` is a directory with an archive, or is in a bucket.
@@ -199,27 +203,29 @@ pub(crate) fn with_history<T, E: From<HistoryError>>(
     Ok(result)
 }
 
-/// Adds the newest entries of the node that is running on the directory to `writes`, at least up to
-/// entry `until`.
+/// Continues a replay with the newest entries of a local directory, up to entry `until` if it gets that far.
 ///
 /// # Errors
 /// The directory cannot be read, or its node lags behind.
-pub(crate) fn read_newest_writes(
+pub(crate) fn catch_up(
     dir: &DirArgs,
-    writes: &mut LaterWrites,
+    replay: &mut LaterReplay,
     until: u64,
 ) -> Result<(), HistoryError> {
+    let path = dir.path();
+    if split_bucket_url(&path).is_some() || !is_locked(&path) {
+        return Ok(());
+    }
     let disk = dir.open()?;
-    if wait_for_commit(&disk, until)? < until {
+    let last = wait_for_commit(&disk, until)?.min(until);
+    if last < until && is_running(&path) {
         return Err(HistoryError::Stopped(format!(
             "the node of --dir lags behind the target, which is at entry {until}. Try again, or use \
              the directory of another node"
         )));
     }
-    if let Some(reader) = HistoryReader::open(&disk)? {
-        writes.read_more(&mut reader.entries_after(writes.last_index()));
-    }
-    Ok(())
+    let Some(reader) = HistoryReader::open(&disk)? else { return Ok(()) };
+    replay.catch_up(Box::new(reader.entries_after(replay.index())), last)
 }
 
 /// Returns how much of the tool's heap is in its temporary file.
@@ -283,21 +289,21 @@ pub(crate) fn load(
     point: Point,
     db: Option<usize>,
 ) -> Result<PastState, HistoryError> {
-    load_with(dir, point, db, |_, _| ()).map(|(state, ())| state)
+    let state = load_with(dir, point, db, |history, _| history.state_at(point, db))?;
+    note_shard(state.machine.shard());
+    Ok(state)
 }
 
-/// Like [`load`], but also calls `read` while the history is open.
+/// Like [`load`], but `read` rebuilds the state.
 pub(crate) fn load_with<T>(
     dir: &DirArgs,
     point: Point,
     db: Option<usize>,
-    read: impl FnOnce(&History<'_>, &PastState) -> T,
-) -> Result<(PastState, T), HistoryError> {
+    read: impl FnOnce(&History<'_>, &StepDisplay) -> Result<PastState<T>, HistoryError>,
+) -> Result<PastState<T>, HistoryError> {
     let dir = &DirArgs { point: Some(point), ..dir.clone() };
-    let (earlier, result, state) = with_history(dir, |history, _| {
-        history
-            .state_at(point, db)
-            .map(|state| (history.earlier_flush(state.position, db), read(history, &state), state))
+    let (earlier, state) = with_history(dir, |history, display| {
+        read(history, display).map(|state| (history.earlier_flush(state.position, db), state))
     })?;
     if let Some(index) = earlier.filter(|_| point == Point::BeforeFlush) {
         print_notice(format!(
@@ -311,13 +317,12 @@ pub(crate) fn load_with<T>(
         ));
     }
     print_notice(state.describe());
-    note_shard(&state.machine);
-    Ok((state, result))
+    Ok(state)
 }
 
-/// If `machine` is the state of a shard, tells the operator that it has only a part of the keys.
-pub(super) fn note_shard(machine: &StateMachine) {
-    if let Some(layout) = machine.shard() {
+/// If a state has a layout, tells the operator that it has only a part of the keys.
+pub(crate) fn note_shard(layout: Option<&Layout>) {
+    if let Some(layout) = layout {
         print_notice(format!("note: this state covers only {}", ShardSlots::of(layout)));
     }
 }

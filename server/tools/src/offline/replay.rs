@@ -14,6 +14,7 @@ use std::time::Duration;
 use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
 use steadfast_core::machine::control::Control;
 use steadfast_core::machine::{Sink, StateMachine};
+use steadfast_core::state::State;
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::DigestError;
 use steadfast_server::history::{HistoryError, Replay, ReplayContext, has_flush_command};
@@ -283,7 +284,7 @@ struct SkippingSink<'a> {
 }
 
 impl Sink for SkippingSink<'_> {
-    fn should_skip(&mut self, request: &Request<'_>) -> bool {
+    fn should_skip(&mut self, request: &Request<'_>, _: &State) -> bool {
         let number = self.current.request.fetch_add(1, Ordering::Relaxed) + 1;
         let index = self.current.index.load(Ordering::Relaxed);
         let mut matching =

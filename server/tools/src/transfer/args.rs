@@ -62,7 +62,7 @@ pub(crate) struct ImportArgs {
 pub(crate) struct RestoreArgs {
     /// A file written by `steadfast backup`, which may be `s3://BUCKET/FILE`, or `-` for standard
     /// input. The backup of a sharded cluster is a folder.
-    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dirs", "pattern", "db", "missing_only", "with_locks", "other_cluster", "dry_run"], value_parser = PathKind::LocalOrBucket)]
+    #[arg(required_unless_present = "to", conflicts_with_all = ["to", "dirs", "pattern", "db", "missing_only", "accept_gap", "other_cluster", "dry_run"], value_parser = PathKind::LocalOrBucket)]
     pub(crate) file: Option<PathBuf>,
     /// Bring back the keys as they were at this point of the history in --dir: a time ago such as
     /// `10m`, an RFC 3339 time, the index of an entry, `before-flush` or `latest`. Locks and keys
@@ -84,9 +84,13 @@ pub(crate) struct RestoreArgs {
     /// this is `steadfast undo`.
     #[arg(long, conflicts_with = "empty_first")]
     pub(crate) missing_only: bool,
-    /// With --to: also restore the keys that were created with SET NX and a TTL, or with BSETNX.
+    /// Also overwrite and delete the locks that are held now, and with --to, restore the old ones. A lock
+    /// is a key that was created with NX or BSETNX.
     #[arg(long)]
     pub(crate) with_locks: bool,
+    /// With `--to before-flush --missing-only`: as for `steadfast undo`.
+    #[arg(long, requires = "missing_only")]
+    pub(crate) accept_gap: bool,
     /// With --to: accept the history of another cluster than the target's.
     #[arg(long)]
     pub(crate) other_cluster: bool,
@@ -107,9 +111,9 @@ pub(crate) struct RestoreArgs {
     /// With --to: count the keys as if they all fitted, but change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Delete all data on the target node first. With --to: delete the keys that --match and --db
-    /// select, and that did not exist at that point or would have expired. The whole state of
-    /// another cluster is loaded like a backup.
+    /// Replace the target's data: first delete the keys that the backup lacks or that would have expired,
+    /// except for locks. With --to, only the keys that --match and --db select. The whole state of another
+    /// cluster is loaded like a backup.
     #[arg(long)]
     pub(crate) empty_first: bool,
     /// The target node.
@@ -132,6 +136,7 @@ impl RestoreArgs {
 
 /// Flags of `steadfast undo`.
 #[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools)] // each is a flag
 pub(crate) struct UndoArgs {
     /// Undo the flush in this entry instead of the last one. `steadfast history list` shows all
     /// flushes.
@@ -143,13 +148,17 @@ pub(crate) struct UndoArgs {
     /// Restore only the keys that match this glob pattern.
     #[arg(long = "match")]
     pattern: Option<OsString>,
-    /// Also merge the hashes and sets that match this glob pattern, and evict other keys for all
-    /// keys that match it. Can be repeated. Celery's `unacked` and RQ's `rq:job:*` are always included.
+    /// Bring back the keys that match this glob pattern even if they would be left out: merge them, and
+    /// evict other keys for them. Can be repeated.
     #[arg(long, value_name = "PATTERN")]
     merge: Vec<OsString>,
-    /// Also restore the keys that were created with SET NX and a TTL, or with BSETNX.
+    /// Also restore the locks that a script has looked for since the flush, and may have released.
     #[arg(long)]
     with_locks: bool,
+    /// Go on if the history lacks writes after the flush, or if slots have moved since. Keys that clients
+    /// deleted with those writes come back, and so do jobs that they finished.
+    #[arg(long)]
+    accept_gap: bool,
     /// Count the keys as if they all fitted, but change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -168,8 +177,18 @@ pub(crate) struct UndoArgs {
 impl UndoArgs {
     /// Returns the restore that has the same effect.
     pub(crate) fn to_restore(&self) -> RestoreArgs {
-        let Self { flush, db, pattern, merge, with_locks, dry_run, dirs, other_cluster, target } =
-            self.clone();
+        let Self {
+            flush,
+            db,
+            pattern,
+            merge,
+            with_locks,
+            accept_gap,
+            dry_run,
+            dirs,
+            other_cluster,
+            target,
+        } = self.clone();
         RestoreArgs {
             file: None,
             to: Some(flush.map_or(Point::BeforeFlush, Point::BeforeFlushAt)),
@@ -178,6 +197,7 @@ impl UndoArgs {
             db,
             missing_only: true,
             with_locks,
+            accept_gap,
             other_cluster,
             with_settings: false,
             with_users: false,

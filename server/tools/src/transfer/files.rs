@@ -4,22 +4,27 @@
 //! that owns some of its slots.
 
 use std::cell::Cell;
+use std::fmt::Debug;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::shard::SlotSet;
 use steadfast_core::state::load::LoadRoom;
+use steadfast_replication::ports::Clock;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
 use steadfast_server::import::feed::ImportStep;
-use steadfast_server::import::metadata::BackupUsers;
+use steadfast_server::import::metadata::{Argv, BackupUsers};
+use steadfast_server::import::past::KeyFilter;
 use steadfast_server::import::plan::{Everything, LoadPlan, PlanDetail, Selection};
 use steadfast_server::import::report::ImportStats;
 use steadfast_server::import::shard::{InSlots, check_command};
+use steadfast_server::import::stale_keys::RestoredKeys;
 use steadfast_server::import::status::TargetStatus;
-use steadfast_server::os::OpenFiles;
+use steadfast_server::os::{OpenFiles, SystemClock};
 use steadfast_server::redis_format::{RedisFiles, check_coverage};
 
 use super::args::{ImportArgs, RestoreArgs};
@@ -169,10 +174,12 @@ pub(super) async fn import(args: &ImportArgs, path: &Path) -> Result<String, Tra
     let options = CopyOptions {
         existing: existing_data_policy(args),
         has_commands,
+        name: args.keep.then(|| load_name(&path.file_name())),
         ..CopyOptions::default()
     };
     let needs_all = args.empty_first && !args.skip_unsupported;
-    let checks = Checks { needs_all, may_evict: args.evict, replaces_users: false };
+    let checks =
+        Checks { needs_all, may_evict: args.evict, replaces_users: false, replaces_locks: true };
     let stats = load(&args.target, vec![Input::new(files)], options, checks).await?;
     let again = if args.keep { "--keep" } else { "--empty-first" };
     conclude(&stats, &format!("imported {}", summary(&stats)), again)
@@ -184,12 +191,17 @@ pub(super) async fn restore(
     inputs: Vec<Input>,
 ) -> Result<String, TransferError> {
     let options = || CopyOptions {
-        existing: if args.empty_first { ExistingData::Flush } else { ExistingData::MustBeEmpty },
+        existing: if args.empty_first { ExistingData::Replace } else { ExistingData::MustBeEmpty },
         users: Some(BackupUsers::new(args.target.user.as_deref().unwrap_or_default())),
         applies_settings: args.with_settings,
         ..CopyOptions::default()
     };
-    let checks = Checks { needs_all: true, may_evict: args.evict, replaces_users: args.with_users };
+    let checks = Checks {
+        needs_all: true,
+        may_evict: args.evict,
+        replaces_users: args.with_users,
+        replaces_locks: args.with_locks,
+    };
     let stats = match load(&args.target, inputs.clone(), options(), checks).await {
         Err(TransferError::OtherSlots(owners)) => {
             print_notice(
@@ -217,6 +229,7 @@ pub(super) async fn restore(
 
 /// What a load verifies before it changes anything.
 #[derive(Clone, Copy)]
+#[allow(clippy::struct_excessive_bools)] // each comes from a flag
 struct Checks {
     /// Whether the target must support all keys.
     needs_all: bool,
@@ -224,6 +237,13 @@ struct Checks {
     may_evict: bool,
     /// Whether a cluster that is not new may get users.
     replaces_users: bool,
+    /// Whether the locks that the target's clients hold may be overwritten and deleted.
+    replaces_locks: bool,
+}
+
+/// Returns [`CopyOptions::name`] for a load of this source.
+pub(super) fn load_name(source: &impl Debug) -> u32 {
+    xxh3_64(format!("{source:?}").as_bytes()) as u32
 }
 
 /// Returns whether the targets cannot have revoked a password that is in `inputs`.
@@ -243,8 +263,9 @@ async fn load(
     // Report a wrong address or password before the files are read. Connect again afterwards,
     // because the node may close an idle connection.
     let (existing, mut targets) = (options.existing, Target::find_all(node).await?);
-    let (is_emptied, has_shards) =
-        (existing == ExistingData::Flush, targets[0].status.shard().is_some());
+    let is_emptied = matches!(existing, ExistingData::Flush | ExistingData::Replace);
+    let has_shards = targets[0].status.shard().is_some();
+    let filter = KeyFilter { restores_locks: checks.replaces_locks, ..KeyFilter::default() };
     if let Some(users) = options.users.take()
         && (checks.replaces_users || is_new_cluster(&targets, &inputs))
     {
@@ -270,7 +291,10 @@ async fn load(
     for part in &parts {
         let kept = (!is_emptied).then_some(&targets[part.target].status);
         let size = inputs[part.input].files.bytes(None);
-        plans.push(size.map(|_| part.plan(&inputs, Box::new(Everything), kept)).transpose()?);
+        plans.push(
+            size.map(|_| part.plan(&inputs, Box::new(Everything(filter.replace_mode())), kept))
+                .transpose()?,
+        );
     }
     if has_shards && options.has_commands {
         check_commands(inputs[0].files.clone()).await.map_err(unchanged)?;
@@ -284,26 +308,99 @@ async fn load(
         None => LoadRoom::UpTo(0),
     };
     let (applies_settings, restores_users) = (options.applies_settings, options.users.is_some());
+    let own_plans: Vec<Vec<_>> = (0..targets.len())
+        .map(|at| parts.iter().zip(&plans).filter(move |(part, _)| part.target == at))
+        .map(|own| own.filter_map(|(_, plan)| plan.as_ref()).collect())
+        .collect();
+    let replacement = match existing {
+        ExistingData::Replace => {
+            Some(Replacement::new(&inputs, &targets, &own_plans, filter).await?)
+        }
+        _ => None,
+    };
     let mut load = Load::begin(&targets, options).await?;
-    let mut owners = owners_as_in_backup(&inputs, &targets);
-    for (at, target) in targets.iter().enumerate() {
-        let own = parts.iter().zip(&plans).filter(|(part, _)| part.target == at);
-        let own: Vec<_> = own.filter_map(|(_, plan)| plan.as_ref()).collect();
-        let settings = plans[0].as_ref().filter(|_| applies_settings);
+    let settings = plans[0].as_ref().filter(|_| applies_settings);
+    check_targets(
+        &mut load,
+        &inputs,
+        &own_plans,
+        settings,
+        replacement.as_ref(),
+        (existing, checks),
+    )
+    .await?;
+    let result = copy_all(&mut load, &inputs, replacement, parts.iter().zip(plans)).await;
+    let mut stats = load.stats();
+    stats.source_shard.take_if(|_| inputs.len() > 1);
+    result.map_err(|error| error.with_progress(&stats, existing, restores_users)).map(|()| stats)
+}
+
+/// What stays on the targets while a backup replaces their data.
+struct Replacement {
+    keys: RestoredKeys,
+    indexes: Vec<Argv>,
+    filter: KeyFilter,
+}
+
+impl Replacement {
+    /// `plans` has those of each target.
+    async fn new(
+        inputs: &[Input],
+        targets: &[Target],
+        plans: &[Vec<&LoadPlan>],
+        filter: KeyFilter,
+    ) -> Result<Self, TransferError> {
+        let mut keys = restored_keys(inputs, &filter).await?;
+        for (target, plans) in targets.iter().zip(plans) {
+            LoadPlan::oversized_keys(plans, &target.status)
+                .into_iter()
+                .for_each(|it| keys.remove(it));
+        }
+        Ok(Self { keys, indexes: plans[0][0].indexes().to_vec(), filter })
+    }
+
+    /// Deletes everything else from one target.
+    async fn prepare(&self, copier: &mut Copier) -> Result<(), TransferError> {
+        self.keys.delete_others(copier, &self.filter, false).await?;
+        Ok(copier.remove_definitions(&self.indexes).await?)
+    }
+}
+
+/// Reads which keys of `inputs` are selected and have not expired.
+pub(super) async fn restored_keys(
+    inputs: &[Input],
+    filter: &KeyFilter,
+) -> Result<RestoredKeys, TransferError> {
+    let mut keys = RestoredKeys::default();
+    for input in inputs {
+        keys.add(input.files.clone().read(None)?, filter, SystemClock.wall_ms()).await?;
+    }
+    Ok(keys)
+}
+
+/// Calls [`check_target`] for each target, with its own `plans`.
+async fn check_targets(
+    load: &mut Load<'_>,
+    inputs: &[Input],
+    plans: &[Vec<&LoadPlan>],
+    settings: Option<&LoadPlan>,
+    replacement: Option<&Replacement>,
+    (existing, checks): (ExistingData, Checks),
+) -> Result<(), TransferError> {
+    let mut owners = owners_as_in_backup(inputs, load.targets);
+    for (at, (target, own)) in load.targets.iter().zip(plans).enumerate() {
         if own.iter().any(|plan| !plan.is_from_equal_node(&target.status)) {
             owners = None;
         }
-        let checked =
-            load.on(at, async |it| check_target(it, &own, settings, existing, checks).await);
+        let checked = load.on(at, async |it| {
+            check_target(it, own, settings, replacement, existing, checks).await
+        });
         checked.await.map_err(|error| match owners.take() {
             Some(owners) if error.is_too_large() => TransferError::OtherSlots(owners),
             _ => error,
         })?;
     }
-    let result = copy_all(&mut load, &inputs, parts.iter().zip(plans)).await;
-    let mut stats = load.stats();
-    stats.source_shard.take_if(|_| inputs.len() > 1);
-    result.map_err(|error| error.with_progress(&stats, existing, restores_users)).map(|()| stats)
+    Ok(())
 }
 
 /// Returns a shard's name for the slots of each input, if there is one empty shard for each, and
@@ -340,13 +437,18 @@ async fn check_target(
     copier: &mut Copier,
     plans: &[&LoadPlan],
     settings: Option<&LoadPlan>,
+    replacement: Option<&Replacement>,
     existing: ExistingData,
     checks: Checks,
 ) -> Result<(), TransferError> {
+    let lock_bytes = match replacement {
+        Some(it) if !checks.replaces_locks => it.keys.spared_bytes(copier, &it.filter).await?,
+        _ => 0,
+    };
     let status = copier.status().await?.clone();
     let status = settings.into_iter().fold(status, |status, plan| plan.apply_settings(status));
     if !(checks.may_evict && status.evicts()) {
-        LoadPlan::check_total_memory(plans, &status, existing == ExistingData::Keep)
+        LoadPlan::check_total_memory(plans, &status, existing == ExistingData::Keep, lock_bytes)
             .map_err(unchanged)?;
     }
     for plan in plans.iter().filter(|_| checks.needs_all) {
@@ -361,10 +463,16 @@ async fn check_target(
 async fn copy_all(
     load: &mut Load<'_>,
     inputs: &[Input],
+    replacement: Option<Replacement>,
     parts: impl Iterator<Item = (&Part, Option<LoadPlan>)>,
 ) -> Result<(), TransferError> {
     until_signal(async {
         load.start().await?;
+        if let Some(replacement) = replacement {
+            for at in 0..load.targets.len() {
+                load.on(at, async |it| replacement.prepare(it).await).await?;
+            }
+        }
         for (part, plan) in parts {
             let work = async |copier: &mut Copier| {
                 copier.begin_file(!part.is_first(), None).await?;

@@ -58,6 +58,13 @@ pub(super) enum TransferError {
     IncompleteHistory(#[source] CoverageError),
     #[error("cannot combine the histories in --dir: {0}. Nothing was changed")]
     Histories(&'static str),
+    #[error(
+        "the slots of {} have moved since the flush, so the undo cannot know what clients have deleted \
+         on the other shard. Nothing was changed. To bring back such keys and finished jobs too, add \
+         --accept-gap, and run the undo only once",
+        counted(*.0, "key")
+    )]
+    MovedSlots(u64),
     #[error("--dir {}: {}. Nothing was changed", .0.display(), .1)]
     InDir(PathBuf, #[source] HistoryError),
     #[error("the data comes from a shard that had no slots. Nothing was changed")]
@@ -191,8 +198,8 @@ pub(super) fn other_counts(stats: &ImportStats, is_dry_run: bool) -> String {
         (["merged", "merge"], stats.merged, "collection"),
         (["found", "find"], stats.equal, "equal key"),
         (["kept", "keep"], stats.newer.count + stats.deleted_later.count, "newer key"),
-        (["skipped", "skip"], stats.restored_earlier, "previously restored collection"),
-        (["skipped", "skip"], stats.skipped_locks, "lock"),
+        (["skipped", "skip"], stats.restored_earlier, "previously restored key"),
+        (["skipped", "skip"], stats.skipped_locks.count + stats.held_locks.count, "lock"),
         (["skipped", "skip"], stats.expired_keys, "expired key"),
         (["left out", "leave out"], stats.left_out_count(), "key"),
         (["deleted", "delete"], stats.deleted, "later key"),
@@ -226,16 +233,16 @@ pub(super) fn conclude(
     again: &str,
 ) -> Result<String, TransferError> {
     stats.name_keys().for_each(print_notice);
-    if stats.skipped_locks > 0 {
+    if stats.skipped_locks.count + stats.held_locks.count > 0 {
         print_notice(
-            "note: keys from SET NX with a TTL count as locks. --with-locks restores them",
+            "note: keys that were created with NX count as locks. --with-locks includes them",
         );
     }
     let mut sentences = vec![format!("{done}{}", notes(stats))];
     let unmerged = stats.left_out.get(&LeftOut::Unmerged).map_or(0, |keys| keys.count);
     if unmerged > 0 {
-        let advice = "To merge a collection, repeat `steadfast undo` with the same options and \
-                      --merge PATTERN. Values of different types and streams with overlapping IDs \
+        let advice = "To merge a collection anyway, repeat `steadfast undo` with the same options and \
+                      --merge PATTERN. Fields then keep their later values. Values of different types and streams with overlapping IDs \
                       cannot be merged";
         sentences.push(advice.to_owned());
     }

@@ -2,25 +2,27 @@
 //! written as new commands, so the log is never rewound, and the restore can itself be undone.
 //!
 //! The state goes into a temporary RDB file and is freed before the first key is sent, because the
-//! node may need the same memory. With shards, each has its own history, state and file.
+//! node may need the same memory. An undo then replays the later entries. With shards, each has its own
+//! history, state and file.
 
 use std::io::{self, BufWriter};
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use steadfast_core::machine::StateMachine;
 use steadfast_core::shard::{Layout, SlotSet};
+use steadfast_core::state::State;
 use steadfast_replication::ports::Clock;
-use steadfast_server::history::{Point, Position};
+use steadfast_server::history::{HistoryError, PastState, Point, Position};
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
-use steadfast_server::import::later_writes::LaterWrites;
+use steadfast_server::import::later_writes::LaterReplay;
 use steadfast_server::import::past::{
-    KeyFilter, LaterKeys, PastKeys, PastSelection, PastSource, dry_run,
+    KeyFilter, LaterKeys, PastSelection, PastSource, Undo, dry_run,
 };
 use steadfast_server::import::plan::LoadPlan;
 use steadfast_server::import::report::{ImportStats, counted, format_bytes};
+use steadfast_server::import::stale_keys::RestoredKeys;
 use steadfast_server::os::{OpenFiles, SystemClock, TempFile};
 use steadfast_server::redis_format::{ExportOptions, check_coverage, export_state};
 
@@ -31,11 +33,8 @@ use super::targets::{Load, Target};
 use crate::offline::past::{self, DirArgs};
 use crate::progress::{Progress, Unit, print_notice};
 
-/// The hashes that are always merged: Celery's for the jobs that a worker has received, and those of
-/// RQ's jobs, which a worker discards if it finds only their IDs.
-const JOB_HASHES: [&[u8]; 2] = [b"unacked", b"rq:job:*"];
-/// Flushes of two shards that are further apart do not come from one call of a client.
-const FLUSH_GAP_MS_MAX: u64 = 60_000;
+/// Flushes of two shards that are further apart need not come from one call of a client.
+const FLUSH_GAP_MS_MAX: u64 = 5000;
 
 /// What is known about the state in an [`Input`].
 struct Origin {
@@ -46,7 +45,12 @@ struct Origin {
     flushed_databases: Option<Vec<usize>>,
     source: Arc<PastSource>,
     dir: DirArgs,
+    /// In an undo, until its writes are in `source`.
+    replay: Option<LaterReplay>,
 }
+
+/// A part, its plan, and the index of the flush that it undoes.
+type Step = (Part, LoadPlan, Option<u64>);
 
 const fn is_flush(point: Point) -> bool {
     matches!(point, Point::BeforeFlush | Point::BeforeFlushAt(_))
@@ -61,26 +65,22 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     // After a flush, the wrong target may be empty too.
     let must_be_own = !args.other_cluster && (is_flush(point) || !is_empty);
     check_dirs(args, &ids, must_be_own)?;
-    let (mut origins, inputs) = read_all(args, point, &ids)?;
+    let (mut origins, inputs) = read_all(args, point, &targets)?;
     let parts = Part::assign(&inputs, &mut targets, args.empty_first)?;
     // The cluster of an archive in a bucket is known only now.
     let is_foreign = origins.iter().all(|origin| !ids.contains(&origin.cluster_id));
     if must_be_own && is_foreign {
         return Err(TransferError::OtherCluster);
     }
-    let mut filter = KeyFilter {
-        pattern: args.pattern.clone().map(OsStringExt::into_vec).filter(|it| it != b"*"),
-        databases: args
-            .db
-            .map(|db| vec![db.into()])
-            .or_else(|| origins[0].flushed_databases.clone()),
-        restores_locks: args.with_locks,
-    };
+    let mut filter = key_filter(args, &origins[0]);
     let is_whole = filter.pattern.is_none() && filter.databases.is_none();
     // A new cluster that replaces a lost one gets the whole state.
     match is_foreign && is_whole && (is_empty || args.empty_first) {
         true if args.dry_run => filter.restores_locks = true,
-        true => return files::restore(args, inputs).await,
+        true => {
+            origins.iter_mut().for_each(finish_replay);
+            return files::restore(args, inputs).await;
+        }
         false if args.with_settings || args.with_users => {
             return Err(TransferError::SettingsWithKeys);
         }
@@ -91,24 +91,24 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     }
     let is_undo = args.is_undo() && !is_foreign;
     let (existing, when_full) = (ExistingData::Keep, WhenFull::SkipKeys);
-    let undone_flush = is_undo.then_some(origins[0].position.index + 1);
-    let options = || CopyOptions { existing, when_full, undone_flush, ..CopyOptions::default() };
-    let plan = |origins: &[Origin]| plan_parts(parts, origins, &inputs, &targets, &filter, is_undo);
-    let (undo, steps) = if is_undo && !args.dry_run {
+    let positions: Vec<_> = origins.iter().map(|origin| origin.position).collect();
+    let name = Some(files::load_name(&(positions, &filter.pattern, &filter.databases)));
+    let options = || CopyOptions { existing, when_full, is_undo, name, ..CopyOptions::default() };
+    let plan =
+        |origins: &mut [Origin]| plan_parts(args, parts, origins, &inputs, &targets, &filter);
+    let (undo, steps) = if is_undo {
         // The plan of an undo depends on all writes up to the start of its load.
         let mut load = Load::begin(&targets, options()).await?;
-        let steps = start_undo(&mut load, &mut origins).await.and_then(|()| plan(&origins));
+        let steps = start_undo(args, &mut load, &mut origins, plan).await;
         if steps.is_err() {
             load.cancel().await;
         }
         (Some(load), steps?)
     } else {
-        (None, plan(&origins)?)
+        (None, plan(&mut origins)?)
     };
-    let mut spared = PastKeys::default();
-    for input in inputs.iter().filter(|_| args.empty_first) {
-        spared.add(input.files.clone().read(None)?, &filter, SystemClock.wall_ms()).await?;
-    }
+    let emptied = if args.empty_first { &inputs[..] } else { &[] };
+    let spared = files::restored_keys(emptied, &filter).await?;
     let mut load = match undo {
         Some(load) => load,
         None => Load::begin(&targets, options()).await?,
@@ -127,34 +127,48 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     report(args, &stats, result, flags_to_repeat(args, point, &origins))
 }
 
-/// Returns each part with its plan, and with the index of the flush if this is an undo.
+fn key_filter(args: &RestoreArgs, origin: &Origin) -> KeyFilter {
+    KeyFilter {
+        pattern: args.pattern.clone().map(OsStringExt::into_vec).filter(|it| it != b"*"),
+        databases: args.db.map(|db| vec![db.into()]).or_else(|| origin.flushed_databases.clone()),
+        restores_locks: args.with_locks,
+    }
+}
+
+/// Moves the writes of an undo's replay into its source, and frees the replay.
+fn finish_replay(origin: &mut Origin) {
+    let source = Arc::get_mut(&mut origin.source).expect("no plan shares the source yet");
+    if let (Some(replay), LaterKeys::Undo(undo)) = (origin.replay.take(), &mut source.later) {
+        let (writes, machine) = replay.finish();
+        undo.writes = writes;
+        past::discard(machine);
+    }
+}
+
 fn plan_parts(
+    args: &RestoreArgs,
     parts: Vec<Part>,
-    origins: &[Origin],
+    origins: &mut [Origin],
     inputs: &[Input],
     targets: &[Target],
     filter: &KeyFilter,
-    is_undo: bool,
-) -> Result<Vec<(Part, LoadPlan, Option<u64>)>, TransferError> {
-    for index in origins.iter().filter_map(|it| it.source.later_writes()?.first_missing()) {
-        print_notice(format!(
-            "warning: the history has a gap at entry {index}. Keys that clients deleted during the \
-             gap come back, and so do the jobs that an undo restored during it"
-        ));
-    }
-    let mut steps = Vec::new();
+) -> Result<Vec<Step>, TransferError> {
+    origins.iter_mut().for_each(finish_replay);
+    let is_own =
+        |it: &Origin| targets.iter().any(|target| target.status.cluster_id() == it.cluster_id);
+    let (is_undo, mut steps) = (args.is_undo() && origins.iter().any(is_own), Vec::new());
     for part in parts {
         let (origin, target) = (&origins[part.input], &targets[part.target]);
         let (source, now_ms) = (Arc::clone(&origin.source), SystemClock.wall_ms());
         let selection = PastSelection::new(filter.clone(), source, &target.status, now_ms);
         let plan = part.plan(inputs, Box::new(selection), Some(&target.status))?;
         plan.check_databases(&target.status).map_err(files::unchanged)?;
-        if is_undo && plan.bytes() > 0 {
-            warn_of_unknown_writes(origin, target);
-        }
         steps.push((part, plan, is_undo.then_some(origin.position.index + 1)));
     }
-    Ok(steps)
+    match steps.iter().map(|(_, plan, _)| plan.found().in_moved_slots).sum() {
+        keys @ 1.. if !args.accept_gap => Err(TransferError::MovedSlots(keys)),
+        _ => Ok(steps),
+    }
 }
 
 /// Makes the checks that need no replay. `clusters` are the IDs of the targets.
@@ -191,19 +205,19 @@ fn flags_to_repeat(args: &RestoreArgs, point: Point, origins: &[Origin]) -> Stri
 }
 
 /// Exports the state at `point` of each history, in the order in which the shards have joined.
-/// `clusters` are the IDs of the targets.
 fn read_all(
     args: &RestoreArgs,
     point: Point,
-    clusters: &[u128],
+    targets: &[Target],
 ) -> Result<(Vec<Origin>, Vec<Input>), TransferError> {
+    let clusters: Vec<_> = targets.iter().map(|target| target.status.cluster_id()).collect();
     let (dirs, mut states) = (args.dirs(), Vec::new());
     if dirs.len() > 1 && matches!(point, Point::Index(_) | Point::BeforeFlushAt(_)) {
         let text = "each shard numbers its own entries, so use a time, `latest` or `before-flush`";
         return Err(TransferError::Histories(text));
     }
     for dir in &dirs {
-        let state = read(&dir.with_target_clusters(clusters), point, args);
+        let state = read(&dir.with_target_clusters(&clusters), point, args, targets);
         states.push(state.map_err(|error| match error {
             TransferError::History(it) if dirs.len() > 1 => TransferError::InDir(dir.path(), it),
             error => error,
@@ -224,31 +238,59 @@ fn read_all(
     Ok((origins, inputs))
 }
 
-fn read(dir: &DirArgs, point: Point, args: &RestoreArgs) -> Result<(Origin, Input), TransferError> {
-    let (past, writes) = past::load_with(dir, point, args.db.map(usize::from), |history, past| {
-        args.is_undo().then(|| LaterWrites::read(history, past))
+/// What is taken from a past state before it is freed.
+struct Export {
+    cluster_id: u128,
+    layout: Option<Layout>,
+    source: PastSource,
+    files: io::Result<OpenFiles>,
+}
+
+fn read(
+    dir: &DirArgs,
+    point: Point,
+    args: &RestoreArgs,
+    targets: &[Target],
+) -> Result<(Origin, Input), TransferError> {
+    let export = |state: &State| {
+        let cluster_id = state.cluster_id();
+        let own = targets.iter().find(|it| it.status.cluster_id() == cluster_id);
+        let merged = args.merge.iter().flatten().cloned().map(OsStringExt::into_vec).collect();
+        let later = match args.missing_only {
+            _ if args.is_undo() => {
+                LaterKeys::Undo(Undo::new(state, &own.unwrap_or(&targets[0]).status, merged).into())
+            }
+            true => LaterKeys::Keep,
+            false => LaterKeys::Replace,
+        };
+        let (source, files) =
+            (PastSource::new(state, later), write_file(state, &dir.temporary_dir()));
+        Export { cluster_id, layout: state.shard().cloned(), source, files }
+    };
+    let db = args.db.map(usize::from);
+    let past = past::load_with(dir, point, db, |history, display| {
+        let export = |state: &State| display.suspend(|| export(state));
+        if args.is_undo() {
+            let index = if let Point::BeforeFlushAt(index) = point { Some(index) } else { None };
+            let past = LaterReplay::run(history, (index, db), args.accept_gap, export)?;
+            return past.try_map(|(exported, replay)| Ok((exported, Some(replay))));
+        }
+        history.state_at(point, db)?.try_map(|machine| {
+            let exported = export(&machine);
+            past::discard(machine);
+            Ok((exported, None))
+        })
     })?;
-    let merged = args.merge.iter().flatten().cloned().map(OsStringExt::into_vec);
-    let merged = merged.chain(JOB_HASHES.map(<[u8]>::to_vec)).collect();
-    let later = match writes {
-        Some(writes) => LaterKeys::Undo { writes, merged },
-        None if args.missing_only => LaterKeys::Keep,
-        None => LaterKeys::Replace,
-    };
-    if past.machine.cluster_id() == 0 {
-        return Err(TransferError::BeforeFirstWrite(past.position.index));
+    let PastState { machine: (exported, replay), position, unix_ms, flushed_databases, .. } = past;
+    let Export { cluster_id, layout, source, files } = exported;
+    past::note_shard(layout.as_ref());
+    if cluster_id == 0 {
+        return Err(TransferError::BeforeFirstWrite(position.index));
     }
-    let origin = Origin {
-        cluster_id: past.machine.cluster_id(),
-        layout: past.machine.shard().cloned(),
-        position: past.position,
-        unix_ms: past.machine.last_stamp().wall_ms(),
-        flushed_databases: past.flushed_databases,
-        source: Arc::new(PastSource::new(&past.machine, later)),
-        dir: dir.clone(),
-    };
-    let files = export(past.machine, &dir.temporary_dir()).map_err(TransferError::Preparation)?;
-    Ok((origin, Input::new(files)))
+    let (source, dir) = (Arc::new(source), dir.clone());
+    let origin =
+        Origin { cluster_id, layout, position, unix_ms, flushed_databases, source, dir, replay };
+    Ok((origin, Input::new(files.map_err(TransferError::Preparation)?)))
 }
 
 /// Checks that several states belong to different shards of one deployment, and returns their layouts.
@@ -268,8 +310,8 @@ fn check_histories(origins: &[Origin], has_db: bool) -> Result<Vec<&Layout>, Tra
         {
             "their last flushes emptied different databases. Add --db, or undo one shard at a time"
         } else if origins[0].flushed_databases.is_some() && origins.iter().any(is_other_flush) {
-            "their last flushes are more than a minute apart. A flush of an empty shard does not count. \
-             See `steadfast history list`, and undo one shard at a time"
+            "their last flushes are more than 5 seconds apart, so they may be unrelated. A flush of an \
+             empty shard does not count. See `steadfast history list`, and undo one shard at a time"
         } else {
             return Ok(layouts);
         },
@@ -290,71 +332,60 @@ fn keep_highest_epochs(layouts: &[&Layout], inputs: &mut [Input]) {
     }
 }
 
-/// An undo learns about later writes only from the history that has the flush.
-fn warn_of_unknown_writes(origin: &Origin, target: &Target) {
-    let is_own = origin.cluster_id == target.status.cluster_id();
-    let Some(writes) = origin.source.later_writes() else { return };
-    if is_own && !past::is_running(&origin.dir.path()) {
-        print_notice(format!(
-            "warning: the history in --dir ends at entry {}. Keys that clients deleted since come \
-             back, and so do the jobs that an undo restored since. Prefer the directory of a \
-             running node",
-            writes.last_index()
-        ));
-    }
-    if let (Some(layout), Some(name)) = (&origin.layout, target.status.shard())
-        && !is_own
-    {
-        print_notice(format!(
-            "warning: slots have moved from shard {} to shard {name} since the flush. Keys that \
-             clients deleted there come back, and a repeated undo queues their jobs again",
-            layout.name()
-        ));
-    }
-}
-
-/// Writes a state to a temporary file in `dir`, and frees it.
-fn export(state: StateMachine, dir: &Path) -> io::Result<OpenFiles> {
+/// Writes a state to a temporary file in `dir`.
+fn write_file(state: &State, dir: &Path) -> io::Result<OpenFiles> {
     let keys: usize = state.databases_in_use().map(|db| state.key_count(db)).sum();
     let progress = Progress::start("exporting", Unit::Items("keys"), Some(keys as u64));
     let mut file = BufWriter::new(TempFile::new_in(dir)?);
     let options = ExportOptions { temporary_dir: Some(dir), ..ExportOptions::default() };
-    export_state(&state, options, &mut file, &|keys| progress.set_done(keys))?;
-    past::discard(state);
+    export_state(state, options, &mut file, &|keys| progress.set_done(keys))?;
     Ok(OpenFiles::rdb("the temporary file", file.into_inner()?.into_file()))
 }
 
-/// Starts the load, and reads the writes since the replay. The load excludes all others, so the
-/// queues that another undo has merged are known too.
-async fn start_undo(load: &mut Load<'_>, origins: &mut [Origin]) -> Result<(), TransferError> {
-    load.start().await?;
-    load.on(0, async |it| Ok(it.start().await?)).await?;
-    for origin in origins.iter_mut().filter(|it| past::is_running(&it.dir.path())) {
+/// Starts the load, replays the writes up to that moment, and checks the result of `plan`. The load
+/// excludes all others, so the keys that another undo has restored are known too.
+async fn start_undo(
+    args: &RestoreArgs,
+    load: &mut Load<'_>,
+    origins: &mut [Origin],
+    plan: impl FnOnce(&mut [Origin]) -> Result<Vec<Step>, TransferError>,
+) -> Result<Vec<Step>, TransferError> {
+    if !args.dry_run {
+        load.start().await?;
+        load.on(0, async |it| Ok(it.start().await?)).await?;
+    }
+    for origin in &mut *origins {
         let own = load.targets.iter().position(|it| it.status.cluster_id() == origin.cluster_id);
         // A shard that has given away all its slots is not a target, and gets no more writes.
-        let until = match own {
-            Some(at) => load.on(at, async |it| Ok(it.applied_index().await?)).await?,
-            None => 0,
-        };
-        let source = Arc::get_mut(&mut origin.source).expect("no plan shares the source yet");
-        if let Some(writes) = source.later_writes_mut() {
-            past::read_newest_writes(&origin.dir, writes, until)?;
+        let (Some(at), Some(replay)) = (own, &mut origin.replay) else { continue };
+        let until = load.on(at, async |it| Ok(it.applied_index().await?)).await?;
+        past::catch_up(&origin.dir, replay, until)?;
+        if replay.index() < until && !args.accept_gap {
+            return Err(HistoryError::Gap(replay.index() + 1).into());
         }
     }
-    Ok(())
+    let steps = plan(origins)?;
+    for at in 0..load.targets.len() {
+        let own = steps.iter().filter(|(part, ..)| part.target == at);
+        let own: Vec<_> = own.map(|(_, plan, _)| plan).collect();
+        let check = async |it: &mut Copier| {
+            LoadPlan::check_undo_memory(&own, it.status().await?).map_err(files::unchanged)
+        };
+        load.on(at, check).await?;
+    }
+    Ok(steps)
 }
 
-/// Each of `steps` has a part, its plan, and the index of the flush that it undoes.
 async fn write_keys(
     args: &RestoreArgs,
     load: &mut Load<'_>,
     inputs: &[Input],
-    steps: Vec<(Part, LoadPlan, Option<u64>)>,
+    steps: Vec<Step>,
     filter: &KeyFilter,
-    spared: &PastKeys,
+    spared: &RestoredKeys,
 ) -> Result<(), TransferError> {
     for at in (0..load.targets.len()).filter(|_| args.empty_first) {
-        load.on(at, async |it| Ok(filter.delete_keys(it, spared, args.dry_run).await?)).await?;
+        load.on(at, async |it| Ok(spared.delete_others(it, filter, args.dry_run).await?)).await?;
     }
     for (part, mut plan, undone_flush) in steps {
         let file = &inputs[part.input].files;
@@ -389,13 +420,6 @@ fn report(
     result: Result<(), TransferError>,
     point: String,
 ) -> Result<String, TransferError> {
-    if args.is_undo() && (stats.has_started || args.dry_run) {
-        print_notice(
-            "warning: elements that were removed since the flush can return, so a job may run \
-             twice. A key that a script has deleted can also return, if it is merged or the script \
-             did not declare it",
-        );
-    }
     let verb = if args.dry_run { "would restore" } else { "restored" };
     let done =
         format!("{verb} {}{}", counted(stats.keys, "key"), other_counts(stats, args.dry_run));

@@ -87,7 +87,7 @@ impl<'a> Load<'a> {
         targets: &'a [Target],
         options: CopyOptions,
     ) -> Result<Self, TransferError> {
-        let CopyOptions { existing, room, when_full, has_commands, undone_flush, .. } = options;
+        let CopyOptions { existing, room, when_full, has_commands, is_undo, name, .. } = options;
         let (mut first, mut copiers) = (Some(options), Vec::new());
         for target in targets {
             let options = first.take().unwrap_or_else(|| CopyOptions {
@@ -95,7 +95,8 @@ impl<'a> Load<'a> {
                 room,
                 when_full,
                 has_commands,
-                undone_flush,
+                is_undo,
+                name,
                 skips_definitions: true,
                 ..CopyOptions::default()
             });
