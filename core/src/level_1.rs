@@ -53,7 +53,7 @@ pub const fn omits_client_names(level: u32) -> bool {
 }
 
 /// Whether an undo knows only the declared keys of the writes during its load. It then takes no
-/// removed elements, and merges a hash or a set only on request.
+/// removed elements, merges a hash or a set only on request, and `LOAD STATUS` has no fields for it.
 pub(crate) const fn records_declared_keys(level: u32) -> bool {
     level == FIRST_LEVEL
 }

@@ -55,9 +55,9 @@ fn an_unreadable_entry_changes_nothing() {
     let mut damaged = batch(0, &[split_args("SET b 1")]);
     damaged.pop();
     let mut unknown = batch(0, &[split_args("SET b 1")]);
-    unknown[4] = 9;
+    unknown[4] = 99;
     for (bad, expected) in
-        [(damaged, EntryError::Truncated), (unknown, EntryError::UnknownRequest(9))]
+        [(damaged, EntryError::Truncated), (unknown, EntryError::UnknownRequest(99))]
     {
         let ops = [
             encode_proposal(NODE, 1, 1, BatchPart::Whole, &batch(0, &[split_args("SET a 1")])),

@@ -81,7 +81,7 @@ fn undo_does_not_revert_a_write_during_its_load() {
         ("EXPIRE k 0 LT", LoadMode::Merge, list, "LLEN k", 0),
         ("UNLINK k; RPUSH k b", LoadMode::Merge, list, "LLEN k", 1),
     ] {
-        let mut cluster = TwoGateways::new();
+        let mut cluster = TwoGateways::with_lua();
         cluster.send(remote(1), "LOAD BEGIN UNDO");
         lines.split("; ").for_each(|line| drop(cluster.query(line)));
         cluster.advance(5);

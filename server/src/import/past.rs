@@ -90,7 +90,7 @@ impl Undo {
     pub fn new(state: &Replicated, target: &TargetStatus, merged: Vec<Vec<u8>>) -> Self {
         let mut evictable = Vec::new();
         if state.evicts() && target.evicts() {
-            state.visit_evictable_keys(target.number("without-ttl"), &mut |db, key| {
+            state.visit_evictable_keys(target.bytes_without_ttl(), &mut |db, key| {
                 evictable.push(KeyId::new(db as u64, key));
             });
         }

@@ -90,9 +90,14 @@ impl TargetStatus {
         self.number("limit")
     }
 
-    /// Returns how much eviction can free.
+    /// Returns how much eviction can free. At level 1, that is unknown, and may be all.
     pub(super) fn evictable_bytes(&self) -> u64 {
-        self.text("evictable").parse().unwrap_or(0)
+        if self.evicts() { self.number("evictable").min(self.number("used")) } else { 0 }
+    }
+
+    /// Returns the bytes of the keys without a TTL that share a quarter of the limit, or 0 at level 1.
+    pub(super) fn bytes_without_ttl(&self) -> u64 {
+        self.text("without-ttl").parse().unwrap_or(0)
     }
 
     /// Returns the semantics level of the target's cluster.

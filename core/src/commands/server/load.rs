@@ -277,16 +277,19 @@ fn status<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         ("has-users", flag(!state.users().have_only_requirepass())),
         ("evicting", flag(is_evicting)),
         ("used", state.used_bytes().to_string()),
-        ("evictable", state.candidate_bytes().to_string()),
-        ("without-ttl", state.persistent_bytes().to_string()),
-        ("level", state.level().to_string()),
         ("limit", size(state.memory_limit())),
         ("capacity", size(state.gateways.min_capacity())),
     ];
+    let for_undo = [
+        ("evictable", state.candidate_bytes().to_string()),
+        ("without-ttl", state.persistent_bytes().to_string()),
+        ("level", state.level().to_string()),
+    ];
+    let for_undo = for_undo.into_iter().filter(|_| !level_1::records_declared_keys(state.level()));
     let shard = state.shard().into_iter().flat_map(|layout| {
         [("shard", layout.name().to_string()), ("slots", layout.served_slots().to_string())]
     });
-    let all = own.into_iter().chain(shard).chain(state.settings().all());
+    let all = own.into_iter().chain(for_undo).chain(shard).chain(state.settings().all());
     let all = all.map(|(name, value)| (name, Reply::bulk_owned(value)));
     Ok(fields(all.chain([("indexes", Reply::bulk_owned(indexes.join(&b'\n')))]).collect()))
 }

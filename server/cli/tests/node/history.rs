@@ -139,17 +139,17 @@ fn flush_is_undone_after_saves_and_a_restart() {
     assert!(list.starts_with("recoverable: entries 0 to ") && list.lines().count() == 2, "{list}");
     assert!(list.contains(" 6 keys removed by FLUSHALL (user default, node 1, client "), "{list}");
     let planned = setup.restore("before-flush --missing-only --dry-run");
-    assert_eq!(planned, "would restore 4 keys, keep 1 newer key, skip 1 lock");
+    assert_eq!(planned, "would restore 5 keys, keep 1 newer key");
     assert_eq!(setup.send("DBSIZE"), "1");
 
     // As with `docker exec`, the working directory is the data directory.
     let port = setup.node.port.to_string();
     let mut tool = steadfast(&["undo", "-p", &port]);
     let output = tool.current_dir(setup.dir.path()).output().expect("the tool runs");
-    assert_eq!(output.stdout, b"restored 4 keys, kept 1 newer key, skipped 1 lock\n");
+    assert_eq!(output.stdout, b"restored 5 keys, kept 1 newer key\n");
     assert!(String::from_utf8_lossy(&output.stderr).contains("matches the node's digests"));
     let found = setup.send("GET kept, LRANGE list 0 -1, GET late, EXISTS lock, PERSIST session");
-    assert_eq!(found, "new, [a b], 1, 0, 1");
+    assert_eq!(found, "new, [a b], 1, 1, 1");
     assert_eq!(setup.send("SELECT 3, HGET hash f"), "OK, v");
 }
 

@@ -138,6 +138,7 @@ fn file_that_does_not_fit_changes_nothing_and_pipe_stops() {
     assert_eq!(target.node.info("evicted_keys").as_deref(), Some("0"));
     assert!(target.run("LOAD HELP").contains("ABORT"));
 
+    target.run("FLUSHDB"); // otherwise, most keys would be counted as equal
     let text = tool(&target.node, "restore --empty-first --evict", &file, LEFT_OUT);
     let keys = target.count("*");
     let account = format!("restored {keys} keys, left out {} keys", 2500 - keys);

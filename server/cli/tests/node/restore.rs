@@ -166,7 +166,8 @@ fn interrupted_restore_can_be_repeated() {
         "--with-users",
         "--with-settings",
     ]);
-    assert!(text.contains(&format!("restored {KEYS} keys")), "{text}");
+    let counts = text.split(' ').filter_map(|word| word.parse::<usize>().ok());
+    assert_eq!(counts.take(2).sum::<usize>(), KEYS, "each key is restored or equal: {text}");
     assert_restored(&node);
 }
 

@@ -41,7 +41,12 @@ fn backup_of_all_shards_is_restored_to_the_current_owners() {
     }
     check(b, &format!("restore {dir}/old"), 1, "shard b: the target node holds 2 keys");
     check(b, &format!("restore {dir}/old/b.rdb --empty-first"), 1, "the keys of slots 5061,");
-    check(b, &format!("restore {dir}/old --empty-first --with-users"), 0, "restored 2 keys");
+    check(
+        b,
+        &format!("restore {dir}/old --empty-first --with-users"),
+        0,
+        "1 key, found 1 equal key",
+    );
     for (line, reply) in [("HGET bar n", "1"), ("EXISTS x", "0"), ("ACL USERS", "[ann default]")] {
         expect(&shards, 1, line, reply);
     }
