@@ -56,16 +56,15 @@ impl FinishedCommand<'_> {
 
     fn effect(&self, at: usize, flags: KeyFlags, is_also_source: impl Fn() -> bool) -> LaterWrite {
         let Self { spec, argv, now_ms, .. } = *self;
+        let is_renamed = at == 1 && matches!(spec.name, "MOVE" | "RENAME" | "RENAMENX");
         if expires_at_once(spec.name, argv, now_ms) {
             // The options of EXPIRE are conditions on the old deadline.
             if argv.len() > 3 { LaterWrite::MaybeDeleted } else { LaterWrite::Deleted }
         } else if matches!(spec.name, "COPY" | "MOVE" | "RENAMENX") && self.count() == Some(0) {
             // A missing key would have been moved.
             if spec.name == "MOVE" { LaterWrite::Named } else { LaterWrite::Read }
-        } else if matches!(spec.name, "MOVE" | "RENAME" | "RENAMENX") && at == 1 {
-            LaterWrite::MaybeDeleted // the old elements would have gone to the new name
-        } else if flags.contains(KeyFlags::OW) && is_also_source() {
-            LaterWrite::MaybeDeleted
+        } else if is_renamed || flags.contains(KeyFlags::OW) && is_also_source() {
+            LaterWrite::MaybeDeleted // the old elements would have gone into the result
         } else if flags.intersects(KeyFlags::RM | KeyFlags::OW) {
             LaterWrite::Deleted
         } else if flags.access().contains(KeyAccess::WRITE) {
@@ -86,7 +85,21 @@ impl FinishedCommand<'_> {
             _ => false,
         };
         uses.set(KeyUses::GROWS_RIGHT, grows_right);
+        let changes_ttl =
+            matches!(spec.name, "EXPIRE" | "EXPIREAT" | "PEXPIRE" | "PEXPIREAT" | "PERSIST");
+        uses.set(KeyUses::CHANGES_TTL, changes_ttl);
+        uses.set(KeyUses::IS_COUNTER, matches!(spec.name, "INCR" | "INCRBY" | "DECR" | "DECRBY"));
         uses
+    }
+
+    /// Returns whether the option of `HGETEX` is a deadline that has passed.
+    fn expires_fields(&self) -> bool {
+        let options =
+            [("EX", "EXPIRE"), ("PX", "PEXPIRE"), ("EXAT", "EXPIREAT"), ("PXAT", "PEXPIREAT")];
+        options.into_iter().any(|(option, name)| {
+            self.argv[2].eq_ignore_ascii_case(option.as_bytes())
+                && expires_at_once(name, &self.argv[1..], self.now_ms)
+        })
     }
 
     /// Returns the elements that the command removes by name, and how many old copies of each.
@@ -97,12 +110,13 @@ impl FinishedCommand<'_> {
         let has_missed = |ids: usize| self.count() < Some(ids as u64);
         let names = match name {
             "HDEL" | "SREM" | "ZREM" => &argv[2..],
-            "SMOVE" if self.count() == Some(1) => &argv[3..],
+            "SMOVE" if argv[1] != argv[2] => &argv[3..],
             "XDEL" if has_missed(argv.len() - 2) => &argv[2..],
             "XACK" if has_missed(argv.len() - 3) => &argv[3..],
             "XDELEX" => counted(2, "IDS"),
             "XACKDEL" => counted(3, "IDS"),
             "HGETDEL" => counted(2, "FIELDS"),
+            "HGETEX" if self.expires_fields() => counted(4, "FIELDS"),
             "LREM" => {
                 let wanted = parse_int(argv[2]).map_or(0, i64::unsigned_abs);
                 let missed = wanted.saturating_sub(self.count().unwrap_or(0));

@@ -71,6 +71,7 @@ fn undo_does_not_revert_a_write_during_its_load() {
         ("EVAL return(redis.call('EXISTS',KEYS[1])) 1 k", LoadMode::Keep, string, "EXISTS k", 1),
         ("RENAME missing k", LoadMode::Keep, string, "EXISTS k", 1),
         ("HDEL k a", LoadMode::MergeUnlessChanged, hash, "EXISTS k", 0),
+        ("EXPIRE k 1", LoadMode::MergeUnlessChanged, hash, "EXISTS k", 0),
         ("HDEL k other", LoadMode::MergeUnlessChanged, hash, "EXISTS k", 1),
         ("HSET k other 1", LoadMode::MergeUnlessChanged, hash, "HLEN k", 2),
         ("HSET k other 1 a changed; HDEL k a", LoadMode::MergeUnlessChanged, hash, "HLEN k", 1),

@@ -22,6 +22,7 @@ use super::expiry::postpone_in_command;
 use super::feed::{Batches, ImportStep};
 use super::keys::KeyPacker;
 use super::metadata::{Argv, BackupUsers, Definition, split_setting};
+use super::plan::Definitions;
 use super::report::{ImportStats, LeftOut, describe_key, display_key};
 use super::shard::{ShardFilter, SourceShards};
 use super::status::TargetStatus;
@@ -517,19 +518,30 @@ impl Copier {
         self.check_memory()
     }
 
-    /// Removes the function libraries of the target, and its search indexes other than `kept_indexes`.
+    /// Removes the function libraries and search indexes of the target that are not in `kept`.
     ///
     /// # Errors
     /// The connection fails, or the target refuses a command.
-    pub async fn remove_definitions(&mut self, kept_indexes: &[Argv]) -> Result<(), ImportError> {
+    pub async fn remove_definitions(&mut self, kept: &Definitions) -> Result<(), ImportError> {
         self.start().await?;
         self.select(0).await?;
         for index in self.status().await?.indexes() {
-            if !self.options.skips_definitions && !kept_indexes.contains(&index) {
+            if !self.options.skips_definitions && !kept.indexes.contains(&index) {
                 self.query_ok(&[b"FT.DROPINDEX", &index[0]]).await?;
             }
         }
-        self.query_ok(&[b"FUNCTION", b"FLUSH"]).await.map(drop)
+        let libraries = self.query_ok(&[b"FUNCTION", b"LIST", b"WITHCODE"]).await?;
+        let Reply::Array(libraries) = libraries else { return Err(ImportError::Protocol) };
+        for library in libraries {
+            let Reply::Array(fields) = library else { return Err(ImportError::Protocol) };
+            let [_, Reply::Bulk(name), .., Reply::Bulk(code)] = &fields[..] else {
+                return Err(ImportError::Protocol);
+            };
+            if !kept.libraries.iter().any(|it| **it == **code) {
+                self.query_ok(&[b"FUNCTION", b"DELETE", name]).await?;
+            }
+        }
+        Ok(())
     }
 
     fn add_feed(&mut self, db: u64, command: Argv) {

@@ -51,7 +51,7 @@ pub enum ImportError {
     NoLoadCommand,
     #[error(
         "the target node holds {0} keys, and nothing was changed. If they are left over from an \
-         earlier import or are not needed, use --empty-first to delete them all first. To add the \
+         earlier import or are not needed, use --empty-first to replace them. To add the \
          keys of an RDB file instead, use `steadfast import FILE --keep`"
     )]
     NotEmpty(u64),

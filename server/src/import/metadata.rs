@@ -5,7 +5,7 @@ use steadfast_core::base::number::parse_int;
 use steadfast_core::base::quoting::split_args;
 
 /// A command name and its arguments.
-pub type Argv = Vec<Vec<u8>>;
+pub(super) type Argv = Vec<Vec<u8>>;
 
 /// Splits the text of a setting into its name and its value.
 pub(super) fn split_setting(text: &[u8]) -> Option<(String, String)> {

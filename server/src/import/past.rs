@@ -154,21 +154,30 @@ impl PastSelection {
             entry.is_queue() || matches!(entry.value_type, Some(TypeName::Hash | TypeName::Set));
         let writes = undo.writes.of_key(id);
         let uses = writes.map_or_else(KeyUses::empty, |it| it.uses);
+        let is_counter = |effect| effect == LaterWrite::Named && uses.contains(KeyUses::IS_COUNTER);
         let keeps_removed = uses.contains(KeyUses::HAS_REMOVALS) && !self.takes_removals;
         let may_be_released = entry.header().is_lock() && !self.filter.restores_locks && !is_chosen;
         match writes.map(|it| it.effect).filter(|it| *it != LaterWrite::Read || may_be_released) {
             _ if undo.writes.is_restored(id) => stats.restored_earlier += 1,
             Some(LaterWrite::Read) => stats.skipped_locks.add(db, key),
-            Some(_) if !is_collection => stats.newer.add(db, key),
+            Some(effect) if !(is_collection || is_chosen && is_counter(effect)) => {
+                stats.newer.add(db, key);
+                if is_counter(effect) && entry.expires_at.is_none() {
+                    stats.restarted_counters.add(db, key);
+                }
+            }
             Some(LaterWrite::Deleted) => stats.deleted_later.add(db, key),
             Some(effect) if !is_chosen && (effect == LaterWrite::MaybeDeleted || keeps_removed) => {
                 stats.leave_out(LeftOut::Unmerged, db, key);
             }
-            _ => {
+            effect => {
                 stats.in_moved_slots += u64::from(undo.writes.has_moved(slot_of(key)));
                 entry.mode = match is_collection {
                     true if is_chosen || entry.is_queue() => LoadMode::Merge,
+                    // It may have expired since, or have been meant to.
+                    true if uses.contains(KeyUses::CHANGES_TTL) => LoadMode::CompareOnly,
                     true => LoadMode::MergeUnlessChanged,
+                    false if effect.is_some_and(is_counter) => LoadMode::Merge,
                     false => LoadMode::Keep,
                 };
                 entry.is_forced = is_chosen || entry.header().is_lock() && !may_be_released;
@@ -293,6 +302,9 @@ pub async fn dry_run(copier: &mut Copier, mut batches: Batches) -> Result<(), Im
                         stats.merged += 1;
                     }
                     (Reply::Int(1), LoadMode::Keep) => stats.newer.add(entry.db, &entry.key),
+                    (_, LoadMode::CompareOnly) => {
+                        stats.leave_out(LeftOut::Unmerged, entry.db, &entry.key);
+                    }
                     _ => stats.keys += 1,
                 }
             }

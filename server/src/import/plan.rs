@@ -90,6 +90,15 @@ struct PassPlan {
     room: Option<LoadRoom>,
 }
 
+/// The definitions that a restore with `--empty-first` does not remove from its target.
+#[derive(Debug, Clone, Default)]
+pub struct Definitions {
+    /// The arguments of FT.CREATE for each search index.
+    pub(super) indexes: Vec<Argv>,
+    /// The code of each function library.
+    pub(super) libraries: Vec<Vec<u8>>,
+}
+
 /// What a file holds, and how it is loaded.
 pub struct LoadPlan {
     selection: Box<dyn Selection>,
@@ -105,8 +114,7 @@ pub struct LoadPlan {
     has_unfinished_index: bool,
     /// The search indexes that the target has and the file lacks.
     other_indexes: Vec<Argv>,
-    /// The search indexes of the file.
-    indexes: Vec<Argv>,
+    definitions: Definitions,
     settings: BTreeMap<String, String>,
     /// The keys that were skipped or cannot be loaded.
     found: ImportStats,
@@ -128,7 +136,7 @@ impl Planner {
             passes: BTreeMap::new(),
             large_keys: BTreeMap::new(),
             key_sizes: Vec::new(),
-            indexes: Vec::new(),
+            definitions: Definitions::default(),
             table_bytes: 0,
             largest_element: 0,
             databases: 0,
@@ -167,6 +175,7 @@ impl Planner {
                 plan.passes.entry(self.current.0).or_default();
                 plan.found.record_unsupported(*db, key, kind);
             }
+            RdbItem::Library(code) => plan.definitions.libraries.push(code.clone()),
             RdbItem::Setting(text) => plan.settings.extend(split_setting(text)),
             RdbItem::Definition(line) => {
                 if let Some(Definition::Index(args)) = Definition::parse(line)
@@ -174,7 +183,7 @@ impl Planner {
                 {
                     plan.other_indexes.retain(|other| *other != args[1..]);
                     add_index(estimator, &args[1..]);
-                    plan.indexes.push(args[1..].to_vec());
+                    plan.definitions.indexes.push(args[1..].to_vec());
                 }
             }
             _ => {}
@@ -310,9 +319,9 @@ impl LoadPlan {
         keys.filter(|(_, bytes)| *bytes > spare).map(|(key, _)| *key).collect()
     }
 
-    /// Returns the arguments of FT.CREATE for each search index of the file.
-    pub fn indexes(&self) -> &[Argv] {
-        &self.indexes
+    /// Returns the indexes and libraries of the file.
+    pub const fn definitions(&self) -> &Definitions {
+        &self.definitions
     }
 
     /// Checks that the target of an undo has room for the keys that do not yield, once it has evicted

@@ -13,7 +13,11 @@ use super::past::{KeyFilter, entries_of};
 
 /// The keys that a restore has.
 #[derive(Debug, Default)]
-pub struct RestoredKeys(BTreeSet<KeyId>);
+pub struct RestoredKeys {
+    kept: BTreeSet<KeyId>,
+    /// The keys that are deleted anyway, to make room for their other values.
+    oversized: BTreeSet<KeyId>,
+}
 
 impl RestoredKeys {
     /// Adds the keys in `batches` that `filter` selects, unless they have expired at the Unix time
@@ -31,14 +35,15 @@ impl RestoredKeys {
             let entries = entries_of(batch?).filter(|entry| filter.selects(entry));
             let entries = entries
                 .filter(|it| it.header().is_lock() || it.expires_at.is_none_or(|at| at > now_ms));
-            self.0.extend(entries.map(|entry| KeyId::new(entry.db, &entry.key)));
+            self.kept.extend(entries.map(|entry| KeyId::new(entry.db, &entry.key)));
         }
         Ok(())
     }
 
     /// Makes [`Self::delete_others`] delete this key too.
     pub fn remove(&mut self, key: KeyId) {
-        self.0.remove(&key);
+        self.kept.remove(&key);
+        self.oversized.insert(key);
     }
 
     /// Returns the bytes of the locks that [`Self::delete_others`] would spare. Changes nothing.
@@ -80,7 +85,7 @@ impl RestoredKeys {
                     .query_ok(&[b"SCAN", &from, b"MATCH", pattern, b"COUNT", b"1000"])
                     .await?;
                 let (next, mut keys) = parse_scan_reply(&reply).ok_or(ImportError::Protocol)?;
-                keys.retain(|key| !self.0.contains(&KeyId::new(db, key)));
+                keys.retain(|key| !self.kept.contains(&KeyId::new(db, key)));
                 if !filter.restores_locks && !keys.is_empty() {
                     spare_locks(copier, db, &mut keys).await?;
                 }
@@ -93,6 +98,7 @@ impl RestoredKeys {
                         }
                     }
                 }
+                keys.retain(|key| !self.oversized.contains(&KeyId::new(db, key)));
                 copier.stats.deleted += keys.len() as u64;
                 cursor = (next != b"0").then(|| next.to_vec());
             }

@@ -152,6 +152,11 @@ impl<'a> KeyLoader<'a> {
             (Some(LaterWrite::Deleted), _) | (Some(_), LoadMode::Keep) => Err(LoadOutcome::Kept),
             (_, LoadMode::CompareOnly) => Err(LoadOutcome::Unmerged),
             (None, _) => Ok(()),
+            (_, LoadMode::MergeUnlessChanged)
+                if self.later_uses(header).contains(KeyUses::CHANGES_TTL) =>
+            {
+                Err(LoadOutcome::Unmerged)
+            }
             (Some(LaterWrite::Named), _) if self.merges(header) => Ok(()),
             (Some(_), _) if header.is_forced => Ok(()),
             (Some(_), _) => Err(LoadOutcome::Unmerged),

@@ -1,11 +1,15 @@
 //! Merges a collection from before a flush with the one that clients have created since. The older
-//! elements come first. If both have a field or a member, it keeps its later value or score.
+//! elements come first. If both have a field or a member, it keeps its later value or score. Two
+//! counters are added.
 
+use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::compare::is_subset;
 use super::{KeyHeader, LoadOutcome};
+use crate::base::number::parse_int;
 use crate::base::stamp::NEVER;
+use crate::level_1;
 use crate::state::State;
 use crate::types::value::Value;
 use crate::types::{ConsumerGroup, ListEnd, NodeLimits, Stream, StreamId};
@@ -26,7 +30,7 @@ pub(super) fn check(older: &Value, later: &Value, state: &State) -> Result<(), L
         (Value::List(_) | Value::Zset(_) | Value::Hash(_) | Value::Set(_), _) => {
             older.type_name() == later.type_name()
         }
-        _ => false,
+        _ => sum(older, later).is_some() && !level_1::records_declared_keys(state.level),
     };
     if !can_merge {
         return Err(LoadOutcome::Unmerged);
@@ -83,8 +87,16 @@ pub(super) fn add_later(older: &mut Value, later: &Value, grows_right: bool) {
             later.iter().for_each(|member| _ = older.add(&member));
         }
         (Value::Stream(older), Value::Stream(later)) => add_later_stream(older, later),
-        _ => unreachable!("only collections of the same type are merged"),
+        (older, later) => {
+            let sum = sum(older, later).expect("the other values that are merged are counters");
+            *older = Value::string(sum.to_string().as_bytes());
+        }
     }
+}
+
+/// Returns the sum of two integers.
+fn sum(older: &Value, later: &Value) -> Option<i64> {
+    parse_int(older.as_string()?)?.checked_add(parse_int(later.as_string()?)?)
 }
 
 fn add_later_stream(older: &mut Stream, later: &Stream) {

@@ -22,13 +22,14 @@ pub enum LoadMode {
     Replace,
     /// It is left unchanged.
     Keep,
-    /// It gets the loaded elements, if both are collections of the same type.
+    /// It gets the loaded elements, if both are collections of the same type. From level 2 on, two
+    /// integers are added.
     Merge,
     /// Like `Merge`, but the key is left unchanged if the loaded one has a deadline, or a field with another
     /// value. At level 1, every existing key is.
     MergeUnlessChanged,
     /// It is left unchanged, and a missing key stays missing. The outcome tells whether it contains the
-    /// whole loaded value. Only logs of level 1 have this mode.
+    /// whole loaded value.
     CompareOnly,
     /// Like `Replace`, but a key that was created with `NX` is left unchanged.
     ReplaceUnlessLock,

@@ -28,7 +28,7 @@ pub enum LaterWrite {
 }
 
 bitflags! {
-    /// What commands have revealed about a collection.
+    /// What commands have revealed about a key.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
     pub struct KeyUses: u8 {
         /// Elements were pushed to the right end.
@@ -37,6 +37,10 @@ bitflags! {
         const HAS_CONSUMERS = 1 << 1;
         /// Elements were removed by name.
         const HAS_REMOVALS = 1 << 2;
+        /// Its deadline was set or removed.
+        const CHANGES_TTL = 1 << 3;
+        /// It is a counter, which has started again at 0 unless it was also overwritten.
+        const IS_COUNTER = 1 << 4;
     }
 }
 

@@ -436,11 +436,11 @@ fn undo_merges_emptied_collections_and_names_those_that_it_leaves_out() {
 
 #[test]
 fn undo_leaves_out_the_elements_that_were_removed_by_name() {
-    let old = "ZADD z 1 a 2 b 3 c; SADD s a b c; HSET h a 1 b 1 c 1 d 1; RPUSH l a a a b b c; RPUSH gone a; \
+    let old = "ZADD z 1 a 2 b 3 c; SADD s a b c; HSET h a 1 b 1 c 1 d 1 e 1; RPUSH l a a a b b c; RPUSH gone a; \
                XADD x 1 n 1; XADD x 2 n 2; XADD x 3 n 3; XGROUP CREATE x g 0; XGROUP CREATE x slow 0; \
                XREADGROUP GROUP g ann STREAMS x >";
     let later = "ZADD z 9 a 9 new; ZREM z a; EVAL redis.call('ZREM','z','b') 0; SREM s a; SADD s b; SMOVE s t b; \
-                 HDEL h a; HGETDEL h FIELDS 1 b; HEXPIRE h 0 FIELDS 1 c; LREM l 2 a; LREM l 0 b; LREM gone 1 a; \
+                 HDEL h a; HGETDEL h FIELDS 1 b; HEXPIRE h 0 FIELDS 1 c; HGETEX h EX 0 FIELDS 1 e; LREM l 2 a; LREM l 0 b; LREM gone 1 a; \
                  XACK x g 1; XDEL x 2-0; XACKDEL x g ACKED IDS 1 3";
     let (site, expected) = (Site::new(&[]), Site::new(&[]));
     for (site, between) in [(&site, "FLUSHALL"), (&expected, "PING")] {
@@ -485,6 +485,22 @@ fn undo_follows_what_scripts_and_transactions_have_done() {
         "LRANGE moved 0 -1",
     ];
     assert_eq!(found.map(|line| site.run(line)), ["0", "0", "4", "[1 2 3]"]);
+}
+
+#[test]
+fn undo_names_the_counters_that_have_started_again_and_adds_them_on_request() {
+    let site = Site::new(&[]);
+    site.run("MSET id 10 rebuilt 10; SADD active ann bob; FLUSHALL; INCR id; SET rebuilt 10; INCR rebuilt");
+    site.run("SMOVE active banned ann");
+    let text = site.undo(0);
+    assert!(text.contains("old values: `id`\n"), "{text}");
+    for _ in 0..2 {
+        tool(&site.node, "undo --merge * --dir", site.dir.path(), 0);
+        assert_eq!(
+            [site.run("MGET id rebuilt"), site.run("SMEMBERS active")],
+            ["[11 11]", "[bob]"]
+        );
+    }
 }
 
 #[test]
@@ -537,19 +553,35 @@ fn restore_that_does_not_fit_beside_the_locks_changes_nothing() {
 fn restore_of_a_file_keeps_held_locks_and_deletes_only_what_the_file_lacks() {
     let site = Site::new(&[]);
     site.run("MSET same 1 changed 1; SET lock old NX EX 9999; FT.CREATE kept SCHEMA a TAG");
+    let load = |name: &str| {
+        let code = format!(
+            "#!lua name={name}\nredis.register_function('{name}', function() return 1 end)"
+        );
+        redis::cmd("FUNCTION")
+            .arg("LOAD")
+            .arg(code)
+            .exec(&mut connect(&site.node))
+            .expect("the code is valid");
+    };
+    load("kept");
     let file = site.backup();
+    load("later");
     site.run("MSET changed 2 later 1; DEL lock; SET lock new NX; SET other me NX EX 9999; FT.CREATE later SCHEMA b TAG");
     let mut watcher = site.node.client();
     query(&mut watcher, "WATCH same lock other");
     let text = tool(&site.node, "restore --empty-first", &file, 0);
     assert!(
-        text.contains("restored 1 key, found 1 equal key, skipped 2 locks, deleted 1"),
+        text.contains(
+            "restored 1 key, found 1 equal key, skipped 1 lock, deleted 1 later key, kept 1"
+        ),
         "{text}"
     );
     assert_eq!(
         [site.run("MGET changed lock other"), site.run("FT._LIST")],
         ["[1 new me]", "[kept]"]
     );
+    assert!(site.run("FCALL kept 0") == "1" && site.run("FCALL later 0").contains("not found"));
+    assert!(site.run("INFO commandstats").contains("function|delete:calls=1,"));
     assert_eq!(["MULTI", "DBSIZE", "EXEC"].map(|line| query(&mut watcher, line))[2], "[4]");
     tool(&site.node, "restore --empty-first --with-locks", &file, 0);
     assert_eq!([site.run("GET lock"), site.run("DBSIZE")], ["old", "3"]);
@@ -799,11 +831,11 @@ fn users_come_only_into_a_new_cluster_or_on_request() {
 #[test]
 fn queue_that_may_have_been_deleted_is_left_out_until_it_is_chosen() {
     let site = Site::new(&[]);
-    site.run("RPUSH a 1; ZADD d 1 a; SADD r old; HSET l ann 1; EXPIRE l 9999; FLUSHALL");
+    site.run("RPUSH a 1; ZADD d 1 a; SADD r old; HSET l ann 1; EXPIRE l 9999; HSET t f 1; FLUSHALL; EXPIRE t 1");
     site.run("ZUNIONSTORE d 2 d more; EXPIRE a 0 XX; SADD r new; RENAME r revoked; HSET l bob 1");
-    assert!(site.undo(LEFT_OUT).contains("restored 0 keys, left out 4 keys"));
+    assert!(site.undo(LEFT_OUT).contains("restored 0 keys, left out 5 keys"));
     assert!(
         tool(&site.node, "undo --merge ? --dir", site.dir.path(), 0)
-            .contains("restored 3 keys, merged 1")
+            .contains("restored 4 keys, merged 1")
     );
 }

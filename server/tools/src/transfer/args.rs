@@ -159,7 +159,7 @@ pub(crate) struct UndoArgs {
     /// deleted with those writes come back, and so do jobs that they finished.
     #[arg(long)]
     accept_gap: bool,
-    /// Count the keys as if they all fitted, but change nothing.
+    /// Count the keys as if they all fitted and could be merged, but change nothing.
     #[arg(long)]
     dry_run: bool,
     /// The data directory or the archive, which can be `s3://BUCKET/PATH`. Defaults to the working

@@ -17,9 +17,9 @@ use steadfast_replication::ports::Clock;
 use steadfast_server::import::ImportError;
 use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
 use steadfast_server::import::feed::ImportStep;
-use steadfast_server::import::metadata::{Argv, BackupUsers};
+use steadfast_server::import::metadata::BackupUsers;
 use steadfast_server::import::past::KeyFilter;
-use steadfast_server::import::plan::{Everything, LoadPlan, PlanDetail, Selection};
+use steadfast_server::import::plan::{Definitions, Everything, LoadPlan, PlanDetail, Selection};
 use steadfast_server::import::report::ImportStats;
 use steadfast_server::import::shard::{InSlots, check_command};
 use steadfast_server::import::stale_keys::RestoredKeys;
@@ -291,10 +291,8 @@ async fn load(
     for part in &parts {
         let kept = (!is_emptied).then_some(&targets[part.target].status);
         let size = inputs[part.input].files.bytes(None);
-        plans.push(
-            size.map(|_| part.plan(&inputs, Box::new(Everything(filter.replace_mode())), kept))
-                .transpose()?,
-        );
+        let selection = Box::new(Everything(filter.replace_mode()));
+        plans.push(size.map(|_| part.plan(&inputs, selection, kept)).transpose()?);
     }
     if has_shards && options.has_commands {
         check_commands(inputs[0].files.clone()).await.map_err(unchanged)?;
@@ -320,15 +318,8 @@ async fn load(
     };
     let mut load = Load::begin(&targets, options).await?;
     let settings = plans[0].as_ref().filter(|_| applies_settings);
-    check_targets(
-        &mut load,
-        &inputs,
-        &own_plans,
-        settings,
-        replacement.as_ref(),
-        (existing, checks),
-    )
-    .await?;
+    let checks = (existing, checks);
+    check_targets(&mut load, &inputs, &own_plans, settings, replacement.as_ref(), checks).await?;
     let result = copy_all(&mut load, &inputs, replacement, parts.iter().zip(plans)).await;
     let mut stats = load.stats();
     stats.source_shard.take_if(|_| inputs.len() > 1);
@@ -338,7 +329,7 @@ async fn load(
 /// What stays on the targets while a backup replaces their data.
 struct Replacement {
     keys: RestoredKeys,
-    indexes: Vec<Argv>,
+    definitions: Definitions,
     filter: KeyFilter,
 }
 
@@ -356,13 +347,13 @@ impl Replacement {
                 .into_iter()
                 .for_each(|it| keys.remove(it));
         }
-        Ok(Self { keys, indexes: plans[0][0].indexes().to_vec(), filter })
+        Ok(Self { keys, definitions: plans[0][0].definitions().clone(), filter })
     }
 
     /// Deletes everything else from one target.
     async fn prepare(&self, copier: &mut Copier) -> Result<(), TransferError> {
         self.keys.delete_others(copier, &self.filter, false).await?;
-        Ok(copier.remove_definitions(&self.indexes).await?)
+        Ok(copier.remove_definitions(&self.definitions).await?)
     }
 }
 

@@ -195,14 +195,15 @@ impl TransferError {
 /// Accounts for the keys that were not simply stored. The text continues a sentence.
 pub(super) fn other_counts(stats: &ImportStats, is_dry_run: bool) -> String {
     let counts = [
-        (["merged", "merge"], stats.merged, "collection"),
+        (["merged", "try to merge"], stats.merged, "collection"),
         (["found", "find"], stats.equal, "equal key"),
         (["kept", "keep"], stats.newer.count + stats.deleted_later.count, "newer key"),
         (["skipped", "skip"], stats.restored_earlier, "previously restored key"),
-        (["skipped", "skip"], stats.skipped_locks.count + stats.held_locks.count, "lock"),
+        (["skipped", "skip"], stats.skipped_locks.count, "lock"),
         (["skipped", "skip"], stats.expired_keys, "expired key"),
         (["left out", "leave out"], stats.left_out_count(), "key"),
         (["deleted", "delete"], stats.deleted, "later key"),
+        (["kept", "keep"], stats.held_locks.count, "later lock"),
     ];
     let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
     counts.fold(String::new(), |text, (verbs, count, noun)| {
