@@ -192,6 +192,7 @@ def test_shards_come_back_with_another_layout(tool, bucket, binary, processes):
     for shard in old:
         tool("archive", "--once", "--dir", shard.nodes[0].directory, "--to", f"{url}-{shard.name}")
     for source in ([kept], ["--to", "latest", "--other-cluster", "--dir", f"{url}-a", "--dir", f"{url}-b"]):
+        redis.RedisCluster("127.0.0.1", new.ports[0]).mset_nonatomic(dict.fromkeys(values, "later"))
         assert "restored 100 keys" in tool("restore", *source, "--empty-first", "-p", new.ports[2])
         assert redis.RedisCluster("127.0.0.1", new.ports[0]).mget_nonatomic(list(values)) == list(values.values())
 

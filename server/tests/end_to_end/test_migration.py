@@ -111,6 +111,7 @@ def directory_with_unsupported_key(start_redis):
     client.function_load("#!lua name=mylib\nredis.register_function('f', function() return 1 end)")
     client.set("kept", 1)
     client.save()
+    server.kill()
     return server.directory
 
 

@@ -118,7 +118,7 @@ def test_documents_and_indexes_survive_a_restart_a_backup_and_a_flush(start_node
     assert found(connect(other)) == expected
     assert connect(other).execute_command("FT.SEARCH", "alias", "@added:[9]", "NOCONTENT") == [1, "item:large"]
     assert connect(other).execute_command("JSON.GET", "item:large") == large
-    assert "the definition of the index `items`" in tool(other, "import", tmp_path / "backup.rdb", "--keep")
+    assert "found 4 equal keys" in tool(other, "import", tmp_path / "backup.rdb", "--keep")
 
 
 def test_backfill_does_not_queue_entries_before_those_of_clients(start_node):
