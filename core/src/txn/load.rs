@@ -45,15 +45,9 @@ pub(crate) fn for_administrator<'a>(view: &View<'a>) -> Result<&'a Replicated> {
 }
 
 /// Returns the bytes of a key if it may be a held lock, 0 if it is not, and `None` if it is missing.
-///
-/// # Errors
-/// The user is not an administrator.
-pub(crate) fn lock_bytes(view: &View<'_>, key: &[u8]) -> Result<Option<u64>> {
-    let state = for_administrator(view)?;
-    let item = state.keyspace.live(view.db, key, state.stamp.time.0);
-    Ok(item.map(|(_, item)| {
-        if item.record.role.is_some_and(KeyRole::may_be_lock) { item.used_bytes() } else { 0 }
-    }))
+pub(crate) fn lock_bytes(view: &View<'_>, key: &[u8]) -> Option<u64> {
+    let (_, item) = view.state.keyspace.live(view.db, key, view.state.stamp.time.0)?;
+    Some(if item.record.role.is_some_and(KeyRole::may_be_lock) { item.used_bytes() } else { 0 })
 }
 
 /// Starts a load on the calling connection. Interrupts the load of a node that is unreachable, even

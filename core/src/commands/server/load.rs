@@ -153,8 +153,7 @@ fn abort(tx: &mut Txn<'_>, _: Args<'_>) -> Result<Reply<'static>> {
 fn begin(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let options = [("POSTPONE", LoadOption::Postpone), ("UNDO", LoadOption::Undo)];
     let (_subcommand, option) = (args.bytes()?, args.consume_one_of(&options));
-    let has_name = !level_1::forgets_interrupted_loads(tx.view().level())
-        && args.consume_one_of(&[("NAME", ())]).is_some();
+    let has_name = !level_1::forgets_interrupted_loads(tx.view().level()) && args.consume("NAME");
     let name = if has_name { Some(non_negative("name", args.int()?)?) } else { None };
     args.end()?;
     load::begin(tx, option, name.filter(|it| *it != NO_NAME)).map(|()| Reply::Ok)
@@ -209,14 +208,6 @@ fn keys(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     Ok(Reply::bulk_owned(outcomes))
 }
 
-/// Replies for each key with its bytes if it may be a held lock, with 0 if it is not, and with nil if it
-/// is missing.
-fn locks<'a>(view: &View<'a>, keys: &[&[u8]]) -> Result<Reply<'a>> {
-    let size =
-        |key| Ok(load::lock_bytes(view, key)?.map_or(Reply::Nil, |it| Reply::Int(it as i64)));
-    Ok(Reply::Array(keys.iter().copied().map(size).collect::<Result<_>>()?))
-}
-
 fn note(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let load = RunningLoad::of(tx)?;
     if let Some(index) = args.rest()[1].first_chunk() {
@@ -243,11 +234,14 @@ fn part(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 /// Replies with a map of strings. Sizes are in bytes, and are empty if there is no limit.
 /// `indexes` has a line with the quoted arguments of FT.CREATE for each search index. Only a shard
-/// has the fields `shard` and `slots`.
+/// has the fields `shard` and `slots`. With `LOCKS`, replies with [`load::lock_bytes`] of each key.
 fn status<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (state, _subcommand) = (load::for_administrator(view)?, args.bytes()?);
     if args.consume("LOCKS") {
-        return locks(view, args.rest());
+        let bytes = args.rest().iter().map(|key| load::lock_bytes(view, key));
+        return Ok(Reply::Array(
+            bytes.map(|it| it.map_or(Reply::Nil, |it| Reply::Int(it as i64))).collect(),
+        ));
     }
     args.end()?;
     let phase = match state.load_phase() {

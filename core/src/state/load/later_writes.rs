@@ -34,7 +34,7 @@ const FIELD_INSTRUCTIONS: u64 = 4000;
 const EFFECTS: [LaterWrite; 4] =
     [LaterWrite::Deleted, LaterWrite::MaybeDeleted, LaterWrite::Named, LaterWrite::Read];
 
-/// What is added to a field of the record.
+/// A change to one field of the record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Addition {
     Key(KeyWrites),

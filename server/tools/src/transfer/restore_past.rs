@@ -94,8 +94,9 @@ pub(super) async fn run(args: &RestoreArgs, point: Point) -> Result<String, Tran
     let positions: Vec<_> = origins.iter().map(|origin| origin.position).collect();
     let name = Some(files::load_name(&(positions, &filter.pattern, &filter.databases)));
     let options = || CopyOptions { existing, when_full, is_undo, name, ..CopyOptions::default() };
-    let plan =
-        |origins: &mut [Origin]| plan_parts(args, parts, origins, &inputs, &targets, &filter);
+    let plan = |origins: &mut [Origin]| {
+        plan_parts(args, parts, origins, &inputs, &targets, &filter, is_undo)
+    };
     let (undo, steps) = if is_undo {
         // The plan of an undo depends on all writes up to the start of its load.
         let mut load = Load::begin(&targets, options()).await?;
@@ -152,11 +153,10 @@ fn plan_parts(
     inputs: &[Input],
     targets: &[Target],
     filter: &KeyFilter,
+    is_undo: bool,
 ) -> Result<Vec<Step>, TransferError> {
     origins.iter_mut().for_each(finish_replay);
-    let is_own =
-        |it: &Origin| targets.iter().any(|target| target.status.cluster_id() == it.cluster_id);
-    let (is_undo, mut steps) = (args.is_undo() && origins.iter().any(is_own), Vec::new());
+    let mut steps = Vec::new();
     for part in parts {
         let (origin, target) = (&origins[part.input], &targets[part.target]);
         let (source, now_ms) = (Arc::clone(&origin.source), SystemClock.wall_ms());
@@ -238,7 +238,7 @@ fn read_all(
     Ok((origins, inputs))
 }
 
-/// What is taken from a past state before it is freed.
+/// The parts of a past state that the tool keeps after it has freed that state.
 struct Export {
     cluster_id: u128,
     layout: Option<Layout>,
