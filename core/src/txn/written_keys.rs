@@ -30,7 +30,7 @@ impl FinishedCommand<'_> {
                 !flags.contains(KeyFlags::OW) && argv[other] == argv[at]
             };
             let effect = self.effect(at, flags, || has_sources && keys().any(is_source));
-            let uses = self.uses(at, flags);
+            let uses = self.uses(at, flags, effect);
             if effect != LaterWrite::Read || !uses.is_empty() {
                 let key = KeyId::new(self.database_of(at), argv[at]);
                 recorder.push(RecordedWrite::Key(key, KeyWrites { effect, uses }));
@@ -74,7 +74,7 @@ impl FinishedCommand<'_> {
         }
     }
 
-    fn uses(&self, at: usize, flags: KeyFlags) -> KeyUses {
+    fn uses(&self, at: usize, flags: KeyFlags, effect: LaterWrite) -> KeyUses {
         let (spec, mut uses) = (self.spec, KeyUses::empty());
         let pops = flags.contains(KeyFlags::RW_ACCESS_DELETE)
             && spec.categories.intersects(Categories::LIST | Categories::SORTED_SET);
@@ -87,19 +87,49 @@ impl FinishedCommand<'_> {
         uses.set(KeyUses::GROWS_RIGHT, grows_right);
         let changes_ttl =
             matches!(spec.name, "EXPIRE" | "EXPIREAT" | "PEXPIRE" | "PEXPIREAT" | "PERSIST");
-        uses.set(KeyUses::CHANGES_TTL, changes_ttl);
-        uses.set(KeyUses::IS_COUNTER, matches!(spec.name, "INCR" | "INCRBY" | "DECR" | "DECRBY"));
-        uses
+        uses.set(KeyUses::CHANGES_TTL, changes_ttl || self.misses_field_deadline());
+        uses.set(KeyUses::REMOVES_RIGHT, spec.name == "LREM" && self.argv[2].starts_with(b"-"));
+        let has_option = |name: &[u8]| {
+            let options = self.argv[2..].iter().take_while(|it| it.len() <= b"INCR".len());
+            let mut options = options.take_while(|it| it.iter().all(u8::is_ascii_alphabetic));
+            options.any(|it| it.eq_ignore_ascii_case(name))
+        };
+        uses | match spec.name {
+            "INCR" | "INCRBY" | "INCRBYFLOAT" | "DECR" | "DECRBY" | "HINCRBY" | "HINCRBYFLOAT"
+            | "ZINCRBY" => KeyUses::COUNTS,
+            // The result depends on the old score, but is not a sum.
+            "ZADD" if has_option(b"GT") || has_option(b"LT") => {
+                KeyUses::COUNTS | KeyUses::SETS_VALUES
+            }
+            "ZADD" if has_option(b"INCR") => KeyUses::COUNTS,
+            _ if effect != LaterWrite::Named || changes_ttl => KeyUses::empty(),
+            _ if flags.contains(KeyFlags::DELETE) => KeyUses::empty(),
+            _ => KeyUses::SETS_VALUES,
+        }
     }
 
-    /// Returns whether the option of `HGETEX` is a deadline that has passed.
-    fn expires_fields(&self) -> bool {
+    /// Returns the name and the arguments of the `EXPIRE` command that sets the same deadline as this
+    /// command does for fields.
+    fn field_expiry(&self) -> Option<(&str, &[&[u8]])> {
         let options =
             [("EX", "EXPIRE"), ("PX", "PEXPIRE"), ("EXAT", "EXPIREAT"), ("PXAT", "PEXPIREAT")];
-        options.into_iter().any(|(option, name)| {
-            self.argv[2].eq_ignore_ascii_case(option.as_bytes())
-                && expires_at_once(name, &self.argv[1..], self.now_ms)
-        })
+        match self.spec.name {
+            "HEXPIRE" | "HPEXPIRE" | "HEXPIREAT" | "HPEXPIREAT" => {
+                Some((&self.spec.name[1..], self.argv))
+            }
+            "HGETEX" => options
+                .into_iter()
+                .find(|(option, _)| self.argv[2].eq_ignore_ascii_case(option.as_bytes()))
+                .map(|(_, name)| (name, &self.argv[1..])),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the command has set a future deadline for a field that it did not find.
+    fn misses_field_deadline(&self) -> bool {
+        let Some(Reply::Array(outcomes)) = self.reply else { return false };
+        self.field_expiry().is_some_and(|(name, argv)| !expires_at_once(name, argv, self.now_ms))
+            && outcomes.iter().any(|it| matches!(it, Reply::Int(-2) | Reply::Nil))
     }
 
     /// Returns the elements that the command removes by name, and how many old copies of each.
@@ -116,17 +146,15 @@ impl FinishedCommand<'_> {
             "XDELEX" => counted(2, "IDS"),
             "XACKDEL" => counted(3, "IDS"),
             "HGETDEL" => counted(2, "FIELDS"),
-            "HGETEX" if self.expires_fields() => counted(4, "FIELDS"),
+            // The old value must not come back when the later one expires.
+            "HSETEX" if self.count() == Some(1) => counted(2, "FIELDS"),
             "LREM" => {
                 let wanted = parse_int(argv[2]).map_or(0, i64::unsigned_abs);
                 let missed = wanted.saturating_sub(self.count().unwrap_or(0));
                 let copies = missed.min(u64::from(ALL_COPIES) - 1) as u8;
                 return (&argv[3..], if wanted == 0 { ALL_COPIES } else { copies });
             }
-            _ if name
-                .strip_prefix('H')
-                .is_some_and(|it| expires_at_once(it, argv, self.now_ms)) =>
-            {
+            _ if self.field_expiry().is_some() && !self.misses_field_deadline() => {
                 counted(3, "FIELDS")
             }
             _ => &[],
@@ -141,7 +169,8 @@ impl FinishedCommand<'_> {
         recorder.push(RecordedWrite::Key(key, writes));
         let mut remove = |element| recorder.push(RecordedWrite::Removal(key, element, copies));
         if !self.spec.categories.contains(Categories::STREAM) {
-            return names.iter().for_each(|name| remove(key.element(name)));
+            let names = names.iter().step_by(if self.spec.name == "HSETEX" { 2 } else { 1 });
+            return names.for_each(|name| remove(key.element(name)));
         }
         let name = self.spec.name;
         // With ACKED, the entry stays for the groups that have not read it.

@@ -1,8 +1,11 @@
 //! The state of a load across snapshots, lost connections and restarts.
 
 use steadfast_core::entry::{encode_register, encode_unreachable};
+use steadfast_core::rdb::ValuePart;
 use steadfast_core::snapshot::{DumpedPart, SnapshotDecoder};
-use steadfast_core::state::load::{KeyHeader, LoadMode, LoadPhase, POSTPONE_MS, RecordBatch};
+use steadfast_core::state::load::{
+    KeyHeader, KeyId, LoadMode, LoadPhase, POSTPONE_MS, RecordBatch, elements_of,
+};
 
 use crate::two_gateways::{OTHER_NODE, TwoGateways, code, local, remote};
 use crate::world::START;
@@ -77,6 +80,9 @@ fn undo_does_not_revert_a_write_during_its_load() {
         ("HSET k other 1 a changed; HDEL k a", LoadMode::MergeUnlessChanged, hash, "HLEN k", 1),
         ("LREM k 1 a", LoadMode::Merge, list, "LLEN k", 0),
         ("RPUSH k a; LREM k 1 a", LoadMode::Merge, list, "LLEN k", 1),
+        ("INCRBY k 7", LoadMode::Keep, "\0\x012", "INCRBY k 0", 9),
+        ("INCRBY k 7; EXPIRE k 99", LoadMode::Keep, "\0\x012", "INCRBY k 0", 7),
+        ("GETSET k 6; INCR k", LoadMode::Keep, "\0\x012", "INCRBY k 0", 7),
         ("RPOP k", LoadMode::Merge, list, "LLEN k", 1),
         ("RPUSH k b; EXPIRE k 0", LoadMode::Merge, list, "LLEN k", 0),
         ("EXPIRE k 0 LT", LoadMode::Merge, list, "LLEN k", 0),
@@ -92,6 +98,20 @@ fn undo_does_not_revert_a_write_during_its_load() {
         cluster.query("DEL k");
         assert_eq!(cluster.world.machine.used_bytes(), 0, "the record is gone after {lines}");
     }
+}
+
+#[test]
+fn removals_before_and_during_an_undo_add_up() {
+    let (key, value) = (KeyId::new(0, b"k"), b"\x01\x03\x01a\x01a\x01a");
+    let removed = [&elements_of(key, value, ValuePart::Whole)[0].0[..], &[1]].concat();
+    let header = KeyHeader { key: b"k", mode: LoadMode::Merge, ..KeyHeader::default() };
+    let mut batch = RecordBatch::default();
+    batch.push(&KeyHeader { removed: &removed, ..header }, value);
+    let mut cluster = TwoGateways::new();
+    cluster.send(remote(1), "LOAD BEGIN UNDO");
+    cluster.query("LREM k 1 a");
+    cluster.send_argv(remote(1), 0, &[b"LOAD", b"KEYS", b"0", &batch.take()]);
+    assert!(cluster.query("LLEN k").ends_with('1'));
 }
 
 #[test]

@@ -33,6 +33,10 @@ pub struct LaterWrites {
     written: Vec<(KeyId, KeyWrites)>,
     /// The number of removed copies of each element. Sorted in the same way.
     removed: Vec<((KeyId, ElementId), u8)>,
+    /// Those since the last load began. They count unless the target has recorded them too.
+    removed_in_load: Vec<((KeyId, ElementId), u8)>,
+    /// See [`Self::may_hide_values`].
+    may_hide_values: bool,
     /// The keys that an earlier undo has stored, unless they were evicted or flushed since.
     restored: BTreeSet<KeyId>,
     /// The slots that have been on another shard since the flush.
@@ -66,14 +70,17 @@ impl LaterWrites {
                 push(&mut self.written, (key, writes), KeyWrites::and);
             }
             (RecordedWrite::Removal(key, element, copies), _) => {
-                push(&mut self.removed, ((key, element), copies), u8::saturating_add);
+                push(&mut self.removed_in_load, ((key, element), copies), u8::saturating_add);
             }
-            (RecordedWrite::LoadBegun, _) => self.load = LoadKind::Overwrites,
+            (RecordedWrite::LoadBegun, _) => {
+                self.keep_removals();
+                self.load = LoadKind::Overwrites;
+            }
             (RecordedWrite::Undoing(index), _) if index == self.flush_index => {
                 self.load = LoadKind::UndoesThisFlush;
             }
             (RecordedWrite::Undoing(_), _) => self.load = LoadKind::Adds,
-            (RecordedWrite::Loaded(_), LoadKind::Adds) => {}
+            (RecordedWrite::Loaded(_), LoadKind::Adds) => self.may_hide_values = true,
             (RecordedWrite::Loaded(key), LoadKind::Overwrites) => {
                 self.add(RecordedWrite::Key(key, LaterWrite::Deleted.into()));
             }
@@ -85,6 +92,19 @@ impl LaterWrites {
                 self.restored.retain(|key| db.is_some_and(|db| db != key.db()));
             }
         }
+    }
+
+    fn keep_removals(&mut self) {
+        if self.removed.len() < self.removed_in_load.len() {
+            std::mem::swap(&mut self.removed, &mut self.removed_in_load); // copies less
+        }
+        self.removed.extend(std::mem::take(&mut self.removed_in_load));
+    }
+
+    /// Returns whether a key can have got a value that no known write explains, in a gap or from another
+    /// load. A counter has then not necessarily started again at 0.
+    pub(super) const fn may_hide_values(&self) -> bool {
+        self.may_hide_values
     }
 
     /// Replays the entries up to `last`.
@@ -147,7 +167,8 @@ impl LaterReplay {
         })?;
         let (result, layout, earlier) = found.expect("the replay has passed the flush");
         let flush_index = past.position.index + 1;
-        let mut writes = LaterWrites { flush_index, ..LaterWrites::default() };
+        let mut writes =
+            LaterWrites { flush_index, may_hide_values: accepts_gap, ..LaterWrites::default() };
         past.try_map(|mut replay| {
             replay.take_writes().into_iter().skip(earlier).for_each(|write| writes.add(write));
             let ranges = history.ranges().iter().filter(|range| range.last >= flush_index);
@@ -201,9 +222,16 @@ impl LaterReplay {
         result
     }
 
+    /// Forgets the removals that the target has recorded. Call it after catching up with the undo's own
+    /// load, or a removal of one equal element would count twice.
+    pub fn leave_removals_to_target(&mut self) {
+        self.writes.removed_in_load = Vec::new();
+    }
+
     /// Returns the writes, and the last state for the caller to free.
     pub fn finish(self) -> (LaterWrites, StateMachine) {
         let Self { machine, mut writes, layout } = self;
+        writes.keep_removals();
         compact(&mut writes.written, KeyWrites::and);
         compact(&mut writes.removed, u8::saturating_add);
         writes.written.shrink_to_fit();

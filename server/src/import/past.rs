@@ -125,8 +125,8 @@ impl PastSource {
 pub struct PastSelection {
     filter: KeyFilter,
     source: Arc<PastSource>,
-    /// Whether the target can leave removed elements out of a collection.
-    takes_removals: bool,
+    /// Whether the target can add counters, and leave removed elements out of a collection.
+    follows_elements: bool,
     now_ms: u64,
 }
 
@@ -138,7 +138,7 @@ impl PastSelection {
         target: &TargetStatus,
         now_ms: u64,
     ) -> Self {
-        Self { filter, source, takes_removals: target.level() > FIRST_LEVEL, now_ms }
+        Self { filter, source, follows_elements: target.level() > FIRST_LEVEL, now_ms }
     }
 
     /// The rules of an undo. Returns the pass of a key, or counts it in `stats` and returns `None`.
@@ -153,36 +153,38 @@ impl PastSelection {
         let is_collection =
             entry.is_queue() || matches!(entry.value_type, Some(TypeName::Hash | TypeName::Set));
         let writes = undo.writes.of_key(id);
-        let uses = writes.map_or_else(KeyUses::empty, |it| it.uses);
-        let is_counter = |effect| effect == LaterWrite::Named && uses.contains(KeyUses::IS_COUNTER);
-        let keeps_removed = uses.contains(KeyUses::HAS_REMOVALS) && !self.takes_removals;
+        let mut uses = writes.map_or_else(KeyUses::empty, |it| it.uses);
+        let has_ttl = entry.expires_at.is_some() || uses.contains(KeyUses::CHANGES_TTL);
+        let is_counter = writes.is_some_and(|it| it.effect == LaterWrite::Named)
+            && uses.only_counts()
+            && (is_chosen || !has_ttl);
+        if undo.writes.may_hide_values() && !is_chosen {
+            uses.insert(KeyUses::SETS_VALUES);
+        }
+        let needs_level_2 = uses.intersects(KeyUses::HAS_REMOVALS | KeyUses::COUNTS);
+        let is_inexact = needs_level_2 && !self.follows_elements
+            || is_counter && !is_collection && !uses.only_counts();
         let may_be_released = entry.header().is_lock() && !self.filter.restores_locks && !is_chosen;
         match writes.map(|it| it.effect).filter(|it| *it != LaterWrite::Read || may_be_released) {
             _ if undo.writes.is_restored(id) => stats.restored_earlier += 1,
             Some(LaterWrite::Read) => stats.skipped_locks.add(db, key),
-            Some(effect) if !(is_collection || is_chosen && is_counter(effect)) => {
-                stats.newer.add(db, key);
-                if is_counter(effect) && entry.expires_at.is_none() {
-                    stats.restarted_counters.add(db, key);
-                }
-            }
+            Some(_) if !is_collection && !is_counter => stats.newer.add(db, key),
             Some(LaterWrite::Deleted) => stats.deleted_later.add(db, key),
-            Some(effect) if !is_chosen && (effect == LaterWrite::MaybeDeleted || keeps_removed) => {
+            Some(effect) if !is_chosen && (effect == LaterWrite::MaybeDeleted || is_inexact) => {
                 stats.leave_out(LeftOut::Unmerged, db, key);
             }
-            effect => {
+            _ => {
                 stats.in_moved_slots += u64::from(undo.writes.has_moved(slot_of(key)));
                 entry.mode = match is_collection {
                     true if is_chosen || entry.is_queue() => LoadMode::Merge,
                     // It may have expired since, or have been meant to.
                     true if uses.contains(KeyUses::CHANGES_TTL) => LoadMode::CompareOnly,
                     true => LoadMode::MergeUnlessChanged,
-                    false if effect.is_some_and(is_counter) => LoadMode::Merge,
+                    false if is_counter => LoadMode::Merge,
                     false => LoadMode::Keep,
                 };
                 entry.is_forced = is_chosen || entry.header().is_lock() && !may_be_released;
-                entry.grows_right = uses.contains(KeyUses::GROWS_RIGHT);
-                entry.has_consumers = uses.contains(KeyUses::HAS_CONSUMERS);
+                entry.uses = uses;
                 return Some(
                     self.undo_pass(entry, !is_chosen && undo.evictable.binary_search(&id).is_ok()),
                 );
@@ -195,7 +197,7 @@ impl PastSelection {
     fn undo_pass(&self, entry: &mut RdbEntry, is_evictable: bool) -> Pass {
         let has_ttl = entry.expires_at.is_some();
         let pass = match (entry.is_queue(), is_evictable) {
-            (true, _) if entry.has_consumers => Pass::ConsumedQueues,
+            (true, _) if entry.uses.contains(KeyUses::HAS_CONSUMERS) => Pass::ConsumedQueues,
             (true, true) => Pass::EvictableQueues,
             (true, false) => Pass::Queues,
             (false, true) if has_ttl => Pass::Expiring,
@@ -238,7 +240,7 @@ impl Selection for PastSelection {
 
     /// Workers remove far more elements than the old value had, so only those of this part are sent.
     fn add_removals(&self, entry: &mut RdbEntry) {
-        let (LaterKeys::Undo(undo), true) = (&self.source.later, self.takes_removals) else {
+        let (LaterKeys::Undo(undo), true) = (&self.source.later, self.follows_elements) else {
             return;
         };
         let id = KeyId::new(entry.db, &entry.key);

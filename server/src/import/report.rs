@@ -38,8 +38,6 @@ pub struct ImportStats {
     pub equal: u64,
     /// The keys that stay as later writes have left them.
     pub newer: KeyList,
-    /// Those of `newer` that are counters without a TTL, and have started again at 0.
-    pub restarted_counters: KeyList,
     /// The collections that a later command has deleted.
     pub deleted_later: KeyList,
     /// Number of collections that were merged with an existing one.
@@ -144,11 +142,6 @@ impl ImportStats {
         let kept = [
             (&self.newer, "not restored, a later write command has used the key", EXAMPLES_MAX),
             (&self.deleted_later, "not restored, deleted or overwritten since", NAMES_MAX),
-            (
-                &self.restarted_counters,
-                "warning: these counters have started again at 0, so IDs can be reused. --merge adds their old values",
-                NAMES_MAX,
-            ),
             (&self.skipped_locks, "not restored, may be a lock", EXAMPLES_MAX),
             (&self.held_locks, "not deleted, may be a lock", EXAMPLES_MAX),
         ];
@@ -169,7 +162,6 @@ impl ImportStats {
         self.expired_keys += planned.expired_keys;
         self.skipped_locks.extend(&planned.skipped_locks);
         self.newer.extend(&planned.newer);
-        self.restarted_counters.extend(&planned.restarted_counters);
         self.restored_earlier += planned.restored_earlier;
         self.deleted_later.extend(&planned.deleted_later);
         for (reason, keys) in &planned.left_out {

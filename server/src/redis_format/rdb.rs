@@ -8,7 +8,7 @@ use std::io::Read;
 use steadfast_core::base::number::parse_int;
 use steadfast_core::machine::TypeName;
 use steadfast_core::rdb::{ValuePart, value_type};
-use steadfast_core::state::load::{KeyHeader, KeyUsage, LoadMode};
+use steadfast_core::state::load::{KeyHeader, KeyUsage, KeyUses, LoadMode};
 
 use super::convert::{ConvertedValue, read_value};
 use super::input::{InputReader, ReadError};
@@ -78,10 +78,8 @@ pub struct RdbEntry {
     pub mode: LoadMode,
     /// See [`KeyHeader::digest`].
     pub digest: u64,
-    /// Whether clients push to the right end of this list. Only an undo knows that.
-    pub grows_right: bool,
-    /// Whether clients take jobs from this key. Only an undo knows that.
-    pub has_consumers: bool,
+    /// See [`KeyHeader::uses`].
+    pub uses: KeyUses,
     /// See [`KeyHeader::is_forced`].
     pub is_forced: bool,
     /// See [`KeyHeader::removed`].
@@ -104,7 +102,7 @@ impl RdbEntry {
 
     /// Returns what a node needs to know about the key.
     pub fn header(&self) -> KeyHeader<'_> {
-        let Self { expires_at, usage, role, mode, digest, grows_right, has_consumers, .. } = *self;
+        let Self { expires_at, usage, role, mode, digest, uses, is_forced, .. } = *self;
         KeyHeader {
             key: &self.key,
             expires_at,
@@ -112,9 +110,8 @@ impl RdbEntry {
             role,
             mode,
             digest,
-            grows_right,
-            has_consumers,
-            is_forced: self.is_forced,
+            uses,
+            is_forced,
             removed: &self.removed,
         }
     }

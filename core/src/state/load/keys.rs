@@ -136,11 +136,18 @@ impl<'a> KeyLoader<'a> {
         (self.deadline(header) > self.state.stamp.time.0).then_some(()).ok_or(LoadOutcome::Expired)
     }
 
-    /// Returns whether an existing collection gets the loaded elements.
+    /// Returns whether an existing key gets the loaded elements or count.
     fn merges(&self, header: &KeyHeader<'_>) -> bool {
         header.mode == LoadMode::Merge
             || header.mode == LoadMode::MergeUnlessChanged
                 && !level_1::records_declared_keys(self.state.level)
+            || header.mode == LoadMode::Keep && self.is_restarted_counter(header)
+    }
+
+    /// A counter with a TTL has begun a new period.
+    fn is_restarted_counter(&self, header: &KeyHeader<'_>) -> bool {
+        let counts = |uses: KeyUses| uses.only_counts() && !uses.contains(KeyUses::CHANGES_TTL);
+        header.expires_at.is_none() && counts(self.later_uses(header))
     }
 
     /// Checks that the key may be created or merged, given what clients have written during an undo.
@@ -149,6 +156,7 @@ impl<'a> KeyLoader<'a> {
         let effect =
             effect.filter(|it| *it != LaterWrite::Read || header.is_lock() && !header.is_forced);
         match (effect, header.mode) {
+            (Some(LaterWrite::Named), LoadMode::Keep) if self.merges(header) => Ok(()),
             (Some(LaterWrite::Deleted), _) | (Some(_), LoadMode::Keep) => Err(LoadOutcome::Kept),
             (_, LoadMode::CompareOnly) => Err(LoadOutcome::Unmerged),
             (None, _) => Ok(()),
@@ -165,9 +173,7 @@ impl<'a> KeyLoader<'a> {
 
     fn later_uses(&self, header: &KeyHeader<'_>) -> KeyUses {
         let recorded = later_writes::of_key(self.state, self.db, header.key);
-        let mut uses = recorded.map_or_else(KeyUses::empty, |it| it.uses);
-        uses.insert(if header.grows_right { KeyUses::GROWS_RIGHT } else { KeyUses::empty() });
-        uses
+        header.uses | recorded.map_or_else(KeyUses::empty, |it| it.uses)
     }
 
     fn add_removals(&mut self, header: &KeyHeader<'_>) -> Step<()> {
@@ -179,10 +185,11 @@ impl<'a> KeyLoader<'a> {
 
     /// Returns the elements of the loaded `value` that clients have removed, if there can be any.
     fn find_removals(&self, header: &KeyHeader<'_>, value: &Value) -> Step<Option<Removals>> {
-        let has_any = self.merges(header)
-            && self.later_uses(header).contains(KeyUses::HAS_REMOVALS)
-            && !is_injected(Canary::UndoMissesRemoval);
-        let find = || Removals::find(self.state, KeyId::new(self.db as u64, header.key), value);
+        let uses = if self.merges(header) { self.later_uses(header) } else { KeyUses::empty() };
+        let has_any =
+            uses.contains(KeyUses::HAS_REMOVALS) && !is_injected(Canary::UndoMissesRemoval);
+        let find =
+            || Removals::find(self.state, (KeyId::new(self.db as u64, header.key), uses), value);
         has_any.then(find).transpose()
     }
 
@@ -221,14 +228,14 @@ impl<'a> KeyLoader<'a> {
         hash.as_ref().map_or(record.value, ValueRef::External).with_value(|existing| {
             match header.mode {
                 _ if is_injected(Canary::UndoOverwrites) => Ok(None),
-                mode if self.merges(header) => {
+                _ if self.merges(header) => {
                     self.check_later_writes(header)?;
-                    if mode != LoadMode::Merge
-                        && merge::is_doubtful(value, existing, header, self.state)
-                    {
+                    let header = KeyHeader { uses: self.later_uses(header), ..*header };
+                    if merge::is_doubtful(value, existing, &header, self.state) {
                         return Err(LoadOutcome::Unmerged);
                     }
-                    merge::check(value, existing, self.state).map(|()| Some(existing.clone()))
+                    merge::check(value, existing, header.uses, self.state)?;
+                    Ok(Some(existing.clone()))
                 }
                 _ if has_same_ttl && compare::is_equal(value, existing, work) => {
                     Err(LoadOutcome::Equal)
@@ -270,11 +277,7 @@ impl<'a> KeyLoader<'a> {
         }
         let later = self.check_existing(header, &value)?;
         if let Some(later) = &later {
-            merge::add_later(
-                &mut value,
-                later,
-                self.later_uses(header).contains(KeyUses::GROWS_RIGHT),
-            );
+            merge::add_later(&mut value, later, self.later_uses(header));
         }
         let (key, record) =
             (header.key, Record::new(value, self.stored_deadline(header, later.as_ref()), 0));
@@ -307,8 +310,8 @@ impl<'a> KeyLoader<'a> {
             self.state.remove(self.locate(self.db, header.key));
             return Err(LoadOutcome::NoRoom);
         }
-        let role = KeyRole::from_byte(header.role);
-        if let Some(role) = role.or_else(|| header.has_consumers.then_some(KeyRole::POPPED)) {
+        let popped = header.uses.contains(KeyUses::HAS_CONSUMERS).then_some(KeyRole::POPPED);
+        if let Some(role) = KeyRole::from_byte(header.role).or(popped) {
             self.state.add_role(self.locate(self.db, header.key), role);
         }
         if let Some(mut usage) = header.usage.filter(|_| !merged) {
@@ -431,8 +434,8 @@ impl<'a> KeyLoader<'a> {
         let value = self.state.keyspace.item(location).record.value;
         let later = value.with_value(|value| self.check_existing(header, value))?;
         if let Some(later) = &later {
-            let grows_right = self.later_uses(header).contains(KeyUses::GROWS_RIGHT);
-            let merge = |value: &mut Value| merge::add_later(value, later, grows_right);
+            let uses = self.later_uses(header);
+            let merge = |value: &mut Value| merge::add_later(value, later, uses);
             self.state.change(location, |value| (merge(value), true));
         }
         let keys = self.state.key_count(self.db);

@@ -40,7 +40,7 @@ enum Addition {
     Key(KeyWrites),
     /// This many more copies of an element were removed.
     Removed(u8),
-    /// At least this many were removed. The tool's replay can overlap with the record.
+    /// This many were removed before the record began. Each part of a value can say so again.
     RemovedBefore(u8),
 }
 
@@ -49,14 +49,14 @@ type Field = [u8; 8];
 impl Addition {
     /// Returns the new value of a field that has `old`.
     fn value(self, old: Option<&[u8]>) -> Vec<u8> {
-        let copies = old.and_then(<[u8]>::first).copied().unwrap_or(0);
+        let [copies, before] = old.and_then(<[u8]>::first_chunk).copied().unwrap_or([0; 2]);
         match self {
             Self::Key(new) => {
                 let KeyWrites { effect, uses } = old.and_then(decode).map_or(new, |it| it.and(new));
                 [effect as u8].into_iter().chain((!uses.is_empty()).then(|| uses.bits())).collect()
             }
-            Self::Removed(more) => [copies.saturating_add(more)].into(),
-            Self::RemovedBefore(before) => [copies.max(before)].into(),
+            Self::Removed(more) => [copies.saturating_add(more), before].into(),
+            Self::RemovedBefore(before) => [copies, before].into(),
         }
     }
 }
@@ -88,7 +88,7 @@ pub(super) fn of_key(state: &State, db: usize, key: &[u8]) -> Option<KeyWrites> 
 
 /// Returns how many copies of an element were removed since the flush.
 pub(super) fn removed_copies(state: &State, element: ElementId) -> u8 {
-    value_of(state, element.0).and_then(<[u8]>::first).copied().unwrap_or(0)
+    value_of(state, element.0).unwrap_or_default().iter().copied().fold(0, u8::saturating_add)
 }
 
 /// Records the effects of one command, as a change of its own after that command. Interrupts the undo

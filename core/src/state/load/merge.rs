@@ -1,15 +1,14 @@
 //! Merges a collection from before a flush with the one that clients have created since. The older
-//! elements come first. If both have a field or a member, it keeps its later value or score. Two
-//! counters are added.
+//! elements come first. If both have a field or a member, it keeps its later value or score, unless
+//! clients have only counted: then the two are added.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::compare::is_subset;
-use super::{KeyHeader, LoadOutcome};
-use crate::base::number::parse_int;
+use super::{KeyHeader, KeyUses, LoadMode, LoadOutcome};
+use crate::base::number::{Extended, parse_int};
 use crate::base::stamp::NEVER;
-use crate::level_1;
 use crate::state::State;
 use crate::types::value::Value;
 use crate::types::{ConsumerGroup, ListEnd, NodeLimits, Stream, StreamId};
@@ -18,11 +17,28 @@ use crate::types::{ConsumerGroup, ListEnd, NodeLimits, Stream, StreamId};
 ///
 /// # Errors
 /// The later value is kept, or the request has no memory for a copy of it.
-pub(super) fn check(older: &Value, later: &Value, state: &State) -> Result<(), LoadOutcome> {
-    if is_subset(older, later, state.work()) {
+pub(super) fn check(
+    older: &Value,
+    later: &Value,
+    uses: KeyUses,
+    state: &State,
+) -> Result<(), LoadOutcome> {
+    if !uses.only_counts() && is_subset(older, later, state.work()) {
         return Err(LoadOutcome::Kept);
     }
+    let has_sum = |older: &[u8], later: &[u8]| {
+        state.work().add_float_math([older, later, older, later]); // `add_later` repeats this
+        sum(older, later).is_some()
+    };
     let can_merge = match (older, later) {
+        (Value::Hash(older), Value::Hash(later)) if uses.only_counts() => later
+            .iter()
+            .all(|(field, value)| older.as_ref().get(field).is_none_or(|it| has_sum(it, value))),
+        (Value::Zset(older), Value::Zset(later)) if uses.only_counts() => {
+            later.as_ref().iter_from(0).all(|(member, score)| {
+                older.as_ref().score(member).is_none_or(|it| !(it + score).is_nan())
+            })
+        }
         (Value::Stream(older), Value::Stream(later)) => {
             let first = later.first().map_or_else(|| later.header().last_id, |entry| entry.id);
             first == StreamId::MIN || first > older.header().last_id
@@ -30,7 +46,10 @@ pub(super) fn check(older: &Value, later: &Value, state: &State) -> Result<(), L
         (Value::List(_) | Value::Zset(_) | Value::Hash(_) | Value::Set(_), _) => {
             older.type_name() == later.type_name()
         }
-        _ => sum(older, later).is_some() && !level_1::records_declared_keys(state.level),
+        _ => {
+            let counters = older.as_string().zip(later.as_string());
+            uses.only_counts() && counters.is_some_and(|(older, later)| has_sum(older, later))
+        }
     };
     if !can_merge {
         return Err(LoadOutcome::Unmerged);
@@ -45,39 +64,57 @@ pub(super) fn check(older: &Value, later: &Value, state: &State) -> Result<(), L
     (may_fit && state.budget().try_reserve(bytes)).then_some(()).ok_or(LoadOutcome::NoRoom)
 }
 
-/// Returns whether `later` may be another object than `older`, or a counter that has started again at 0.
-/// A hash or a set with a deadline is usually a session, a cache entry or a lock, which must not get two
-/// holders.
+/// Returns whether `later` may be another object than `older`, or has values that may or may not have
+/// started again at 0. A hash or a set with a deadline is usually a session, a cache entry or a lock, which
+/// must not get two holders.
 pub(super) fn is_doubtful(
     older: &Value,
     later: &Value,
     header: &KeyHeader<'_>,
     state: &State,
 ) -> bool {
-    if header.expires_at.is_some() {
-        return !is_subset(older, later, state.work());
+    let counts = header.uses.contains(KeyUses::COUNTS);
+    let may_count = counts && !header.uses.only_counts();
+    match (older, later) {
+        (Value::Zset(old), Value::Zset(later)) if may_count && !header.is_forced => {
+            state.work().search(older.entries());
+            old.as_ref().iter_from(0).any(|(member, _)| later.as_ref().score(member).is_some())
+        }
+        _ if header.mode != LoadMode::MergeUnlessChanged => false,
+        _ if header.expires_at.is_some() => counts || !is_subset(older, later, state.work()),
+        (Value::Hash(old), Value::Hash(later)) if !header.uses.only_counts() => {
+            state.work().search(older.entries());
+            old.iter().any(|(field, value)| {
+                later.as_ref().get(field).is_some_and(|it| may_count || it != value)
+            })
+        }
+        _ => false,
     }
-    let (Value::Hash(older_hash), Value::Hash(later)) = (older, later) else { return false };
-    state.work().search(older.entries());
-    older_hash.iter().any(|(field, value)| later.as_ref().get(field).is_some_and(|it| it != value))
 }
 
 /// Adds the elements of `later` to `older`. [`check`] must have accepted the two values.
-pub(super) fn add_later(older: &mut Value, later: &Value, grows_right: bool) {
+pub(super) fn add_later(older: &mut Value, later: &Value, uses: KeyUses) {
     match (older, later) {
         (Value::List(older), Value::List(later)) => {
-            if grows_right {
+            if uses.contains(KeyUses::GROWS_RIGHT) {
                 later.iter_from(0).for_each(|element| older.push(ListEnd::Right, element));
             } else {
                 later.iter_back_from(later.len()).for_each(|it| older.push(ListEnd::Left, it));
             }
         }
         (Value::Zset(older), Value::Zset(later)) => {
-            later.as_ref().iter_from(0).for_each(|(member, score)| _ = older.set(member, score));
+            for (member, score) in later.as_ref().iter_from(0) {
+                let old = uses.only_counts().then(|| older.as_ref().score(member)).flatten();
+                older.set(member, old.map_or(score, |old| old + score));
+            }
         }
         (Value::Hash(older), Value::Hash(later)) => {
             for (field, value) in later.iter() {
-                older.set(field, value);
+                let old = uses.only_counts().then(|| older.as_ref().get(field)).flatten();
+                match old.and_then(|old| sum(old, value)) {
+                    Some(sum) => older.set_keep_ttl(field, &sum),
+                    None => older.set(field, value),
+                };
                 if let Some(at) = later.as_ref().deadline(field).filter(|at| *at != NEVER) {
                     older.set_deadline(field, at);
                 }
@@ -88,15 +125,18 @@ pub(super) fn add_later(older: &mut Value, later: &Value, grows_right: bool) {
         }
         (Value::Stream(older), Value::Stream(later)) => add_later_stream(older, later),
         (older, later) => {
-            let sum = sum(older, later).expect("the other values that are merged are counters");
-            *older = Value::string(sum.to_string().as_bytes());
+            let sum = older.as_string().zip(later.as_string()).and_then(|(a, b)| sum(a, b));
+            *older = Value::string(&sum.expect("the other values that are merged are counters"));
         }
     }
 }
 
-/// Returns the sum of two integers.
-fn sum(older: &Value, later: &Value) -> Option<i64> {
-    parse_int(older.as_string()?)?.checked_add(parse_int(later.as_string()?)?)
+/// Adds two numbers as `INCRBY` does, or as `INCRBYFLOAT` does unless both are integers.
+fn sum(older: &[u8], later: &[u8]) -> Option<Vec<u8>> {
+    match parse_int(older).zip(parse_int(later)) {
+        Some((older, later)) => Some(older.checked_add(later)?.to_string().into_bytes()),
+        None => Some(Extended::parse(older)?.plus(Extended::parse(later)?)?.print()),
+    }
 }
 
 fn add_later_stream(older: &mut Stream, later: &Stream) {

@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::KeyUsage;
+use super::{KeyUsage, KeyUses};
 use crate::base::budget::Budget;
 use crate::base::number::parse_int;
 use crate::entry::SEMANTICS_LEVEL;
@@ -20,10 +20,10 @@ pub enum LoadMode {
     /// The loaded value replaces it.
     #[default]
     Replace,
-    /// It is left unchanged.
+    /// It is left unchanged, unless it is a counter without a TTL that has started again during an undo.
     Keep,
-    /// It gets the loaded elements, if both are collections of the same type. From level 2 on, two
-    /// integers are added.
+    /// It gets the loaded elements, if both are collections of the same type. Counters are added (see
+    /// [`KeyUses::only_counts`]).
     Merge,
     /// Like `Merge`, but the key is left unchanged if the loaded one has a deadline, or a field with another
     /// value. At level 1, every existing key is.
@@ -162,10 +162,9 @@ pub struct KeyHeader<'a> {
     /// The value's digest from [`super::large_value_digests`], or 0. It shows that a value is equal
     /// before its parts take any memory.
     pub digest: u64,
-    /// For [`LoadMode::Merge`], whether new elements are pushed to the right end of this list.
-    pub grows_right: bool,
-    /// For [`LoadMode::Merge`], whether clients take jobs from this key.
-    pub has_consumers: bool,
+    /// How clients have used the key since a flush. Level 1 knows only [`KeyUses::GROWS_RIGHT`] and
+    /// [`KeyUses::HAS_CONSUMERS`].
+    pub uses: KeyUses,
     /// Whether the operator wants the key even if clients may have released or deleted it, from level 2 on.
     pub is_forced: bool,
     /// The elements that clients have removed since a flush, from level 2 on. Each has the 8 bytes of its
@@ -193,7 +192,8 @@ impl RecordBatch {
             Some(KeyUsage::Frequency(counter)) => (2, counter.into()),
             Some(KeyUsage::Unused(seconds)) => (3, seconds),
         };
-        let (grows_right, has_consumers) = (header.grows_right.into(), header.has_consumers.into());
+        let [grows_right, has_consumers] = [KeyUses::GROWS_RIGHT, KeyUses::HAS_CONSUMERS]
+            .map(|it| header.uses.contains(it).into());
         let has_removed = !header.removed.is_empty();
         let flags = [
             usage_kind,
@@ -203,7 +203,7 @@ impl RecordBatch {
             header.mode as u8,
             has_removed.into(),
             header.is_forced.into(),
-            0,
+            header.uses.bits(),
         ];
         self.0.bytes(header.key).number(header.expires_at.map_or(0, |at| at.max(1)));
         self.0.number(u64::from_le_bytes(flags)).number(usage).number(header.digest);
@@ -231,7 +231,7 @@ fn decode_record<'a>(
     level: u32,
 ) -> Option<(KeyHeader<'a>, &'a [u8])> {
     let (key, expires_at) = (fields.bytes()?, Some(fields.number()?).filter(|at| *at > 0));
-    let [usage_kind, role, grows_right, has_consumers, mode, has_removed, is_forced, _] =
+    let [usage_kind, role, grows_right, has_consumers, mode, has_removed, is_forced, uses] =
         fields.number()?.to_le_bytes();
     let usage = match (usage_kind, fields.number()?) {
         (0, _) => None,
@@ -240,23 +240,15 @@ fn decode_record<'a>(
         (3, seconds) => Some(KeyUsage::Unused(seconds)),
         _ => return None,
     };
-    let (grows_right, has_consumers) = (grows_right > 0, has_consumers > 0);
+    let uses = if level_1::records_declared_keys(level) { 0 } else { uses };
+    let mut uses = KeyUses::from_bits_truncate(uses);
+    uses.set(KeyUses::GROWS_RIGHT, grows_right > 0);
+    uses.set(KeyUses::HAS_CONSUMERS, has_consumers > 0);
     let (mode, digest) = (*LoadMode::ALL.get(usize::from(mode))?, fields.number()?);
     let [has_removed, is_forced] =
         [has_removed, is_forced].map(|flag| flag > 0 && !level_1::records_declared_keys(level));
     let removed = if has_removed { fields.bytes()? } else { &[] };
-    let header = KeyHeader {
-        key,
-        expires_at,
-        usage,
-        role,
-        mode,
-        digest,
-        grows_right,
-        has_consumers,
-        is_forced,
-        removed,
-    };
+    let header = KeyHeader { key, expires_at, usage, role, mode, digest, uses, is_forced, removed };
     Some((header, fields.bytes()?))
 }
 

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::later_writes::removed_copies;
-use super::{ElementId, KeyId, LoadOutcome};
+use super::{ElementId, KeyId, KeyUses, LoadOutcome};
 use crate::base::budget::{Budget, EDIT_BYTES, ELEMENT_BYTES};
 use crate::base::cost::Work;
 use crate::base::stamp::WallOffset;
@@ -52,12 +52,16 @@ impl Removals {
     ///
     /// # Errors
     /// No element is left, or the request has no memory.
-    pub(super) fn find(state: &State, key: KeyId, value: &Value) -> Result<Self, LoadOutcome> {
+    pub(super) fn find(
+        state: &State,
+        (key, uses): (KeyId, KeyUses),
+        value: &Value,
+    ) -> Result<Self, LoadOutcome> {
         let (mut found, budget) = (Self::default(), state.budget());
         let (mut rank, mut taken) = (0, BTreeMap::new());
         state.work().search(value.entries());
         state.work().add_bytes(value.used_bytes());
-        visit_names(value, &mut |name| {
+        let mut visit = |name: &[u8]| {
             let element = key.element(name);
             let copies = removed_copies(state, element);
             if copies > 0 && budget.try_reserve(name.len() + 2 * ELEMENT_BYTES) {
@@ -70,7 +74,15 @@ impl Removals {
                 }
             }
             rank += 1;
-        });
+        };
+        match value {
+            Value::List(list) if uses.contains(KeyUses::REMOVES_RIGHT) => {
+                list.iter_back_from(list.len()).for_each(visit);
+                found.ranks.iter_mut().for_each(|rank| *rank = list.len() - 1 - *rank);
+                found.ranks.reverse();
+            }
+            _ => visit_names(value, &mut visit),
+        }
         if let Value::Stream(stream) = value {
             let is_removed =
                 |it| removed_copies(state, it) > 0 && budget.try_reserve(2 * ELEMENT_BYTES);

@@ -29,7 +29,7 @@ pub enum LaterWrite {
 
 bitflags! {
     /// What commands have revealed about a key.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
     pub struct KeyUses: u8 {
         /// Elements were pushed to the right end.
         const GROWS_RIGHT = 1;
@@ -39,8 +39,19 @@ bitflags! {
         const HAS_REMOVALS = 1 << 2;
         /// Its deadline was set or removed.
         const CHANGES_TTL = 1 << 3;
-        /// It is a counter, which has started again at 0 unless it was also overwritten.
-        const IS_COUNTER = 1 << 4;
+        /// An amount was added to its value, or to a field or a score.
+        const COUNTS = 1 << 4;
+        /// Its value, a field or a score may have been set in another way.
+        const SETS_VALUES = 1 << 5;
+        /// Equal elements were removed from the right end.
+        const REMOVES_RIGHT = 1 << 6;
+    }
+}
+
+impl KeyUses {
+    /// Returns whether the later values have started again at 0, so that the old ones must be added.
+    pub const fn only_counts(self) -> bool {
+        self.contains(Self::COUNTS) && !self.contains(Self::SETS_VALUES)
     }
 }
 

@@ -291,7 +291,7 @@ fn undo_merges_queues_in_order_and_can_be_repeated() {
     expected.run("RPUSH rq 1 2 3; LPUSH celery 1 2 3; ZADD due 1 a 5 b 3 c; RPUSH rebuilt 1 2 1 2; RPUSH cached 1 2");
     expected.run("XADD s 1 n 1; XADD s 2 n 2; XADD s 3 n 3; XGROUP CREATE s g 1; XCLAIM s g ann 0 1 FORCE; XCLAIM s g bob 0 3 FORCE");
     for summary in [
-        "merged 7 collections, kept 1 newer key",
+        "merged 7 keys, kept 1 newer key",
         "0 keys, kept 1 newer key, skipped 7 previously restored",
     ] {
         let text = site.undo(0);
@@ -416,7 +416,7 @@ fn undo_merges_emptied_collections_and_names_those_that_it_leaves_out() {
     site.run("RPUSH jobs a; LREM jobs 0 a; ZREM due a; SREM admins bob; HSET cart b 2");
     site.run("XADD s 5 n 2; SADD retyped 1; HSET same a 1 b 2; HSET job:1 data new");
     let text = site.undo(LEFT_OUT);
-    let counts = "restored 1 key, merged 1 collection, kept 3 newer keys, left out 3 keys";
+    let counts = "restored 1 key, merged 1 key, kept 3 newer keys, left out 3 keys";
     assert!(text.contains(counts), "{text}");
     let left_out = text.lines().find(|it| it.starts_with("left out")).expect("keys are named");
     assert!(["`s`", "`retyped`", "`job:1`"].iter().all(|it| left_out.contains(it)), "{text}");
@@ -436,11 +436,11 @@ fn undo_merges_emptied_collections_and_names_those_that_it_leaves_out() {
 
 #[test]
 fn undo_leaves_out_the_elements_that_were_removed_by_name() {
-    let old = "ZADD z 1 a 2 b 3 c; SADD s a b c; HSET h a 1 b 1 c 1 d 1 e 1; RPUSH l a a a b b c; RPUSH gone a; \
+    let old = "ZADD z 1 a 2 b 3 c; SADD s a b c; HSET h a 1 b 1 c 1 d 1 e 1; RPUSH l a a a b b c; RPUSH gone a; RPUSH r a b a c a; \
                XADD x 1 n 1; XADD x 2 n 2; XADD x 3 n 3; XGROUP CREATE x g 0; XGROUP CREATE x slow 0; \
                XREADGROUP GROUP g ann STREAMS x >";
     let later = "ZADD z 9 a 9 new; ZREM z a; EVAL redis.call('ZREM','z','b') 0; SREM s a; SADD s b; SMOVE s t b; \
-                 HDEL h a; HGETDEL h FIELDS 1 b; HEXPIRE h 0 FIELDS 1 c; HGETEX h EX 0 FIELDS 1 e; LREM l 2 a; LREM l 0 b; LREM gone 1 a; \
+                 HDEL h a; HGETDEL h FIELDS 1 b; HEXPIRE h 0 FIELDS 1 c; HGETEX h EX 0 FIELDS 1 e; LREM l 2 a; LREM l 0 b; LREM gone 1 a; LREM r -2 a; \
                  XACK x g 1; XDEL x 2-0; XACKDEL x g ACKED IDS 1 3";
     let (site, expected) = (Site::new(&[]), Site::new(&[]));
     for (site, between) in [(&site, "FLUSHALL"), (&expected, "PING")] {
@@ -454,6 +454,7 @@ fn undo_leaves_out_the_elements_that_were_removed_by_name() {
         "SMEMBERS t",
         "HGETALL h",
         "LRANGE l 0 -1",
+        "LRANGE r 0 -1",
         "EXISTS gone",
         "XRANGE x - +",
         "XPENDING x g",
@@ -488,19 +489,62 @@ fn undo_follows_what_scripts_and_transactions_have_done() {
 }
 
 #[test]
-fn undo_names_the_counters_that_have_started_again_and_adds_them_on_request() {
-    let site = Site::new(&[]);
-    site.run("MSET id 10 rebuilt 10; SADD active ann bob; FLUSHALL; INCR id; SET rebuilt 10; INCR rebuilt");
-    site.run("SMOVE active banned ann");
-    let text = site.undo(0);
-    assert!(text.contains("old values: `id`\n"), "{text}");
-    for _ in 0..2 {
-        tool(&site.node, "undo --merge * --dir", site.dir.path(), 0);
-        assert_eq!(
-            [site.run("MGET id rebuilt"), site.run("SMEMBERS active")],
-            ["[11 11]", "[bob]"]
-        );
+fn undo_adds_the_old_values_of_counters_once() {
+    let old = "MSET id 10 same 1 rebuilt 10 cost 0.5; HSET h a 1 b 5 c 1.5 d 7 name ann; ZADD z 5 a 1 b 3 c; SADD s ann bob";
+    let later = "INCR id; INCR same; SET rebuilt 10; INCR rebuilt; INCRBYFLOAT cost 0.25; HINCRBY h a 1; HINCRBY h b -2; \
+                 HINCRBYFLOAT h c 1; HDEL h d; HINCRBY h d 1; ZINCRBY z 2 a; ZADD z CH INCR 1 b; SMOVE s banned ann";
+    let (site, expected) = (Site::new(&[]), Site::new(&[]));
+    site.run(&[old, "FLUSHALL", later].join("; "));
+    expected.run(&[old, later].join("; "));
+    for line in [UNDO, UNDO, "undo --merge * --dir"] {
+        tool(&site.node, line, site.dir.path(), 0);
+        for line in [
+            "MGET id same rebuilt cost",
+            "HMGET h a b c d name",
+            "ZRANGE z 0 -1 WITHSCORES",
+            "SMEMBERS s",
+        ] {
+            assert_eq!(site.run(line), expected.run(line), "{line}");
+        }
     }
+}
+
+#[test]
+fn undo_reports_the_counts_that_it_cannot_know() {
+    let site = Site::new(&[]);
+    site.run("SET full 9223372036854775807; SET window 5 EX 9999; HSET h n 1; ZADD best 9 a; ZADD z 1 a; FLUSHALL");
+    site.run("INCR full; INCR window; HSET h x 1; HINCRBY h n 1; ZADD best GT 2 a; ZADD z 1 b; ZINCRBY z 1 a");
+    let text = site.undo(LEFT_OUT);
+    for key in ["full", "h", "best", "z"] {
+        let left_out = text.lines().find(|line| line.contains("written since and not merged:"));
+        assert!(left_out.is_some_and(|it| it.contains(&format!("`{key}`"))), "{key}: {text}");
+    }
+    assert_eq!(site.run("MGET full window"), "[1 1]");
+}
+
+#[test]
+fn undo_does_not_add_a_count_that_another_undo_has_brought_back() {
+    let site = Site::new(&[]);
+    site.run("SET id 10; FLUSHALL; INCR id");
+    let flush = steadfast(&["history", "list", "--dir"]).arg(site.dir.path()).output().unwrap();
+    let flush = String::from_utf8(flush.stdout).unwrap();
+    let line = flush.lines().find(|it| it.contains("FLUSHALL")).unwrap();
+    let index = line.split_whitespace().find(|it| it.parse::<u64>().is_ok()).unwrap();
+    site.undo(0);
+    site.run("FLUSHALL; INCR id");
+    site.undo(0);
+    tool(&site.node, &format!("undo --flush {index} --dir"), site.dir.path(), LEFT_OUT);
+    assert_eq!(site.run("GET id"), "12");
+}
+
+#[test]
+fn undo_does_not_bring_back_a_field_whose_later_value_has_expired() {
+    let site = Site::new(&[]);
+    site.run("HSET h a old b old c old; HSET extended a old; FLUSHALL");
+    site.run("HSETEX h PX 1 FIELDS 1 a c; HSET h b new; HPEXPIRE h 1 FIELDS 1 b; HEXPIRE extended 99 FIELDS 1 a");
+    wait_for("the fields expire", || (site.run("EXISTS h") == "0").then_some(()));
+    assert!(site.undo(LEFT_OUT).contains("not merged: `extended`"));
+    assert_eq!(site.run("HKEYS h"), "[c]");
 }
 
 #[test]

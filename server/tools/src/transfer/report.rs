@@ -195,7 +195,7 @@ impl TransferError {
 /// Accounts for the keys that were not simply stored. The text continues a sentence.
 pub(super) fn other_counts(stats: &ImportStats, is_dry_run: bool) -> String {
     let counts = [
-        (["merged", "try to merge"], stats.merged, "collection"),
+        (["merged", "try to merge"], stats.merged, "key"),
         (["found", "find"], stats.equal, "equal key"),
         (["kept", "keep"], stats.newer.count + stats.deleted_later.count, "newer key"),
         (["skipped", "skip"], stats.restored_earlier, "previously restored key"),
@@ -242,7 +242,7 @@ pub(super) fn conclude(
     let mut sentences = vec![format!("{done}{}", notes(stats))];
     let unmerged = stats.left_out.get(&LeftOut::Unmerged).map_or(0, |keys| keys.count);
     if unmerged > 0 {
-        let advice = "To merge a collection anyway, repeat `steadfast undo` with the same options and \
+        let advice = "To merge a key anyway, repeat `steadfast undo` with the same options and \
                       --merge PATTERN. Fields then keep their later values. Values of different \
                       types and streams with overlapping IDs cannot be merged";
         sentences.push(advice.to_owned());

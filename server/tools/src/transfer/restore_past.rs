@@ -363,6 +363,9 @@ async fn start_undo(
         if replay.index() < until && !args.accept_gap {
             return Err(HistoryError::Gap(replay.index() + 1).into());
         }
+        if replay.index() >= until && !args.dry_run {
+            replay.leave_removals_to_target();
+        }
     }
     let steps = plan(origins)?;
     for at in 0..load.targets.len() {

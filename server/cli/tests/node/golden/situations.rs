@@ -99,8 +99,20 @@ fn earlier_points() -> [(u64, PathBuf); 3] {
 fn check_undo_and_restore(node: &Node, source: &TempDir, flags: &str) {
     let (fixture, source) = (release().join("history"), source.path().display());
     assert_keys(node, &fixture.join("keys.txt"));
-    check(Some(node), &format!("undo --dir {source}{flags}"), 0, "");
-    assert_keys(node, &fixture.join("undone.txt"));
+    // The release that recorded the fixture dropped the old values of two counters, and did not say so.
+    let (undo, mut undone) = (format!("undo --dir {source}{flags}"), fixture.join("undone.txt"));
+    let scratch = TempDir::new();
+    if node.info("raft_semantics_level").as_deref() == Some("1") {
+        check(Some(node), &undo, 3, "not merged: `sealed`, `scores`");
+    } else {
+        check(Some(node), &undo, 0, "");
+        let keys = std::fs::read_to_string(&undone).expect("the fixture is readable");
+        let keys = keys.replace("sealed -1 string 4", "sealed -1 string 12");
+        let keys = keys.replace("[a=3.4000000000000000e18]", "[a=1.3600000000000000e19]");
+        undone = scratch.path().join("undone.txt");
+        std::fs::write(&undone, keys).expect("the directory is writable");
+    }
+    assert_keys(node, &undone);
     for (index, keys) in earlier_points() {
         let line = format!("restore --dir {source}{flags} --to {index} --empty-first");
         check(Some(node), &line, 0, "");
