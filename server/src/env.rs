@@ -1,12 +1,13 @@
 //! Resources shared by all parts of the event loop: the settings, the clocks, the process, and a
-//! way to request a flush.
+//! way to ask for a turn.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use steadfast_replication::ports::Clock;
-use tokio::sync::Notify;
 
 use crate::config::start_values::ConfiguredValues;
 use crate::config::{Config, ConfigError};
@@ -18,12 +19,15 @@ pub(crate) struct Env {
     configured: ConfiguredValues,
     clock: Arc<dyn Clock>,
     process: Rc<dyn Process>,
-    flush: Rc<Notify>,
+    is_woken: Cell<bool>,
+    /// Set while the turn is waiting.
+    turn: Cell<Option<Waker>>,
 }
 
 impl Env {
     pub(crate) fn new(config: Config, clock: Arc<dyn Clock>, process: Rc<dyn Process>) -> Self {
-        Self { configured: config.configured(), config, clock, process, flush: Rc::default() }
+        let (is_woken, turn) = Default::default();
+        Self { configured: config.configured(), config, clock, process, is_woken, turn }
     }
 
     pub(crate) const fn config(&self) -> &Config {
@@ -70,15 +74,18 @@ impl Env {
         &*self.process
     }
 
-    /// Makes the event loop hand the queued requests to the Raft driver, once the other ready tasks
-    /// have run.
+    /// Asks for a turn (`event_loop/turn.rs`), which runs after the other ready tasks.
     #[inline]
-    pub(crate) fn request_flush(&self) {
-        self.flush.notify_one();
+    pub(crate) fn wake(&self) {
+        self.is_woken.set(true);
+        if let Some(turn) = self.turn.take() {
+            turn.wake();
+        }
     }
 
-    /// Returns the notifier that [`Self::request_flush`] signals.
-    pub(crate) fn flush_requested(&self) -> Rc<Notify> {
-        Rc::clone(&self.flush)
+    /// Returns whether a turn was asked for since the last call. The next request wakes `waiting`.
+    pub(crate) fn take_wake(&self, waiting: Option<&Waker>) -> bool {
+        self.turn.set(waiting.cloned());
+        self.is_woken.take()
     }
 }

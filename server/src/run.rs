@@ -23,7 +23,7 @@ use crate::config::Config;
 use crate::config::banner::log_banner;
 use crate::env::Env;
 use crate::errors::RunError;
-use crate::event_loop::{EventLoop, listeners, shard, tasks};
+use crate::event_loop::{EventLoop, listeners, shard, turn};
 use crate::http::HttpRequests;
 use crate::import::InitialImport;
 use crate::lifecycle::FatalError;
@@ -126,7 +126,7 @@ pub async fn run<N: Listeners>(
     }
 
     let env = Env::new(config, clock, process);
-    let raft = RaftHandle::new(&env, status, request_sender, origin);
+    let raft = RaftHandle::new(status, request_sender, origin);
     let event_loop =
         Rc::new(RefCell::new(EventLoop::new(env, raft, observer, skipped, digests, rdb_directory)));
     let stopped = event_loop.borrow().stopped();
@@ -137,7 +137,7 @@ pub async fn run<N: Listeners>(
     if let Some(links) = links {
         shard::spawn(&mut tasks, &event_loop, links, is_copy);
     }
-    tasks::spawn(&mut tasks, &event_loop, event_receiver);
+    tasks.spawn_local(turn::run(Rc::clone(&event_loop), event_receiver));
     listeners::spawn(&mut tasks, &event_loop, &net, bound_listeners);
     if let Some(requests) = http_requests {
         requests.spawn(&mut tasks, &event_loop);

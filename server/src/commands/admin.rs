@@ -132,7 +132,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 /// already in progress captures an older state, so in that case a second one is scheduled.
 fn bgrewriteaof(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     let state = if node.replica.is_saving() { "scheduled" } else { "started" };
-    node.replica.request_snapshot();
+    node.replica.request_snapshot(&node.front.env);
     let text = format!("Background append only file rewriting {state}");
     Ok(Reply::Status(text.into_bytes().into()))
 }
@@ -244,7 +244,7 @@ fn shutdown(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOut
     node.rdb_saves.set_shutdown_option((has("SAVE") || has("NOSAVE")).then(|| has("SAVE")));
     tracing::info!("shutdown requested by a client: finishing requests in progress");
     node.front.lifecycle.request_shutdown();
-    node.front.env.request_flush();
+    node.front.env.wake();
     node.closing = Some(Closing::WithoutReply); // clients treat that as success
     Ok(Reply::Ok)
 }

@@ -208,7 +208,7 @@ fn key(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOu
 /// Only the leader knows how far each member is. Replying with its previous answer keeps this
 /// command from waiting when there is no leader.
 fn lag(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    node.replica.raft().query_match_indexes();
+    node.replica.raft(&node.front.env).query_match_indexes();
     let indexes = node.waits.match_indexes();
     let newest = indexes.iter().map(|(_, index)| *index).max().unwrap_or(0);
     // A new leader assumes index 0 for every member that has not responded to it yet.

@@ -92,7 +92,7 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 /// Runs after the log entry that erases the ONCE replies, so the new snapshot has none of them.
 fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.stats.activity.slowlog.reset();
-    Ok(integer(node.replica.raft().purge_history()))
+    Ok(integer(node.replica.raft(&node.front.env).purge_history()))
 }
 
 fn finalize(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -100,7 +100,9 @@ fn finalize(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcom
     if node.status().level() >= node.config().semantics_level {
         return Ok(Reply::Ok);
     }
-    Ok(integer(node.replica.raft().change_members(MembershipChange::FinalizeUpgrade)))
+    Ok(integer(
+        node.replica.raft(&node.front.env).change_members(MembershipChange::FinalizeUpgrade),
+    ))
 }
 
 /// Parses a node id.
@@ -146,7 +148,7 @@ fn add(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome 
             let (member, required_bytes) =
                 (Member { id, host, port }, node.replica.required_capacity());
             let change = MembershipChange::Add { member, goal, required_bytes };
-            Ok(integer(node.replica.raft().change_members(change)))
+            Ok(integer(node.replica.raft(&node.front.env).change_members(change)))
         }
     }
 }
@@ -164,7 +166,7 @@ fn promote(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutc
         let error = ChangeError::TooSmall { id, capacity, required };
         return Err(ReplyError::new(format!("ERR {error}. Nothing was changed.")));
     }
-    Ok(integer(node.replica.raft().change_members(MembershipChange::Promote { id })))
+    Ok(integer(node.replica.raft(&node.front.env).change_members(MembershipChange::Promote { id })))
 }
 
 /// A leader that is asked to remove itself transfers leadership and then rejects the change. The
@@ -178,7 +180,7 @@ fn remove(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutco
     if node.status().members().len() == 1 {
         return Err(errors::CANNOT_REMOVE_LAST_NODE);
     }
-    Ok(integer(node.replica.raft().change_members(MembershipChange::Remove { id })))
+    Ok(integer(node.replica.raft(&node.front.env).change_members(MembershipChange::Remove { id })))
 }
 
 /// Returns the member with the given id.

@@ -144,7 +144,7 @@ fn stepdown(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcom
     if node.status().members().len() <= 1 {
         return Err(errors::NO_OTHER_NODE);
     }
-    node.replica.raft().transfer_leadership(None);
+    node.replica.raft(&node.front.env).transfer_leadership(None);
     Ok(Reply::Ok)
 }
 
@@ -163,7 +163,7 @@ fn transfer(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOut
         if !node.status().is_connected(id) {
             return Err(errors::NODE_UNREACHABLE);
         }
-        node.replica.raft().transfer_leadership(Some(id));
+        node.replica.raft(&node.front.env).transfer_leadership(Some(id));
     }
     Ok(Reply::Ok)
 }

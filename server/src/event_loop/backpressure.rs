@@ -60,7 +60,7 @@ impl Backpressure {
         }
         client.replies.borrow_mut().park();
         self.parked.push_back(Rc::clone(client));
-        front.env.request_flush();
+        front.env.wake();
         true
     }
 }

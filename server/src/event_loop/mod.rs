@@ -1,24 +1,26 @@
 //! The event loop: one thread that owns all parts of a node, and calls them in the right order.
 //!
-//! A connection's task decodes commands (`connection/`) and passes them to `dispatch.rs`, which is the
-//! place to start reading. `iteration.rs` handles the Raft driver's events and the flush that ends each
-//! iteration. `timers.rs` handles deadlines.
+//! A connection's task decodes commands (`connection/`) and passes them to `dispatch.rs`. All other work
+//! happens in the phases of `turn.rs`. Start reading in those two files.
 //!
-//! No method of [`EventLoop`] waits. The tasks (`tasks.rs`, `group_commit.rs`, the listeners and
-//! the connections) borrow it between their await points. The parts never call back into the event
-//! loop. Instead, they return or queue any follow-up work.
+//! No method of [`EventLoop`] waits. The turn, the listeners and the connections borrow it between their
+//! await points. The parts never call back into the event loop. Instead, they return or queue any
+//! follow-up work.
 
 mod admission;
+mod apply;
 mod auth;
 mod backpressure;
+mod batch;
 mod busy;
 pub(crate) mod connection;
 mod dispatch;
-mod group_commit;
-mod iteration;
+mod jobs;
 pub(crate) mod listeners;
 mod local;
+mod memory;
 mod multi;
+mod pacer;
 mod reads;
 mod rejection;
 mod request;
@@ -26,13 +28,18 @@ mod script_reads;
 mod searches;
 mod sentinel;
 pub(crate) mod shard;
-pub(crate) mod tasks;
-mod timers;
+mod shutdown;
+mod startup;
+mod status;
+mod timeouts;
+mod timer;
+pub(crate) mod turn;
 mod waiting_reads;
 mod writes;
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::machine::StateMachine;
@@ -47,7 +54,7 @@ use sentinel::Sentinel;
 use shard::jobs::Jobs;
 use shard::redirects::Redirects;
 use shard::status::Sharding;
-use timers::Timers;
+use status::Announced;
 
 use crate::client::Client;
 use crate::client::budget::Budget;
@@ -91,7 +98,10 @@ pub(crate) struct EventLoop {
     /// Set if this node is part of a shard.
     sharding: Option<Sharding>,
     redirects: Redirects,
-    timers: Timers,
+    /// Whether the next tick may be too late for the deadline of a new command.
+    is_timer_idle: bool,
+    connections_checked_at: Duration,
+    announced: Announced,
     health_log: HealthLog,
 }
 
@@ -122,7 +132,9 @@ impl EventLoop {
             sentinel: Sentinel::default(),
             sharding: None,
             redirects: Redirects::default(),
-            timers: Timers::new(now),
+            is_timer_idle: false,
+            connections_checked_at: now,
+            announced: None,
             health_log: HealthLog::default(),
             front: Frontend::new(env, replica.node_id()),
             replica,
@@ -163,7 +175,9 @@ impl EventLoop {
     /// Called before a connection runs a batch of commands.
     #[inline]
     fn begin_commands(&mut self) {
-        self.timers.wake();
+        if self.is_timer_idle {
+            self.front.env.wake();
+        }
         self.front.stats.activity.begin_commands(&self.front.env);
     }
 
@@ -225,7 +239,8 @@ impl EventLoop {
     pub(crate) fn end_import(&mut self, loaded: u64, expired: u64) {
         self.rdb_saves.record_import(self.replica.machine(), loaded, expired);
         self.front.lifecycle.end_import();
-        self.advance_startup();
+        self.advance_startup(true);
+        self.front.env.wake();
     }
 
     /// Stops the node after a failed import. An import interrupted by a shutdown restarts at the

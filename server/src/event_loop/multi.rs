@@ -42,7 +42,9 @@ impl EventLoop {
         let mut session = client.session.borrow_mut();
         match handler {
             // Inside EXEC, the command cannot wait for the leader's response.
-            Some(LocalHandler::Await(_)) => self.replica.raft().query_match_indexes(),
+            Some(LocalHandler::Await(_)) => {
+                self.replica.raft(&self.front.env).query_match_indexes();
+            }
             Some(LocalHandler::Caching(_)) => session.queue_caching(argv[2]),
             _ => {}
         }

@@ -1,7 +1,7 @@
 //! Runs searches in short steps, so that other commands need not wait for them.
 //!
 //! A search is a read. Its first step runs when its read index has been applied, and most searches
-//! need no other. A longer one stays at the head of its client's reply queue, and a task continues
+//! need no other. A longer one stays at the head of its client's reply queue, and a job continues
 //! it between other work. Its results are those of the state in which it began, or began again.
 
 use std::collections::VecDeque;
@@ -15,7 +15,6 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::{
     SearchOrigin, SearchOutcome, SearchResults, SearchScope, StepLimits, SteppedSearch,
 };
-use tokio::sync::Notify;
 
 use super::reads::{Read, authorize_again};
 use super::shard::jobs::Charge;
@@ -153,8 +152,7 @@ pub(super) struct Searches {
     waiting_short: VecDeque<Search>,
     /// Also has the large searches.
     waiting_long: VecDeque<Search>,
-    added: Rc<Notify>,
-    /// Advances by twice the time of each step that runs outside the task.
+    /// Advances by twice the time of each step that runs outside the job.
     busy_until: Duration,
 }
 
@@ -165,11 +163,6 @@ impl Searches {
         replica: &'a mut Replica,
     ) -> SearchRunner<'a> {
         SearchRunner { front, replica, searches: self }
-    }
-
-    /// Returns a handle that is notified when a search needs more steps.
-    pub(super) fn added(&self) -> Rc<Notify> {
-        Rc::clone(&self.added)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -211,7 +204,7 @@ impl Searches {
     }
 
     /// Returns whether a new search may take its first step at once. Many short searches in a row,
-    /// as in a pipeline, would also block other clients, so the task runs those.
+    /// as in a pipeline, would also block other clients, so the job runs those.
     fn may_run_now(&mut self, now: Duration) -> bool {
         self.busy_until = self.busy_until.clamp(now, now + TURN_MAX);
         self.busy_until < now + TURN_MAX / 2
@@ -262,7 +255,7 @@ impl SearchRunner<'_> {
             _charges: charges,
             ..Search::new(read, clock, scope)
         });
-        self.searches.added.notify_one();
+        self.front.env.wake();
     }
 
     /// Starts the search `read` at log time `clock`. Its reply goes `to` the head of a reply queue.
@@ -283,7 +276,7 @@ impl SearchRunner<'_> {
             }
         }
         self.searches.admit(search);
-        self.searches.added.notify_one();
+        self.front.env.wake();
         self.charge_searches();
         false
     }

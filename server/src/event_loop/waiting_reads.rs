@@ -240,7 +240,7 @@ impl EventLoop {
     fn await_dump(&mut self, client: &Rc<Client>) {
         let to = ReplyTo::new(client, client.replies.borrow_mut().defer_head_read());
         if self.config().persistence.is_off() {
-            self.replica.request_dump(self.front.env.config(), to);
+            self.replica.request_dump(&self.front.env, to);
         } else {
             self.deferred_commands.insert(to, DeferredCommand::Dump);
             self.poll_deferred_commands(false);

@@ -150,7 +150,7 @@ impl Frontend {
             // Leave the cleanup to the next flush. This code also runs while a simulated host is
             // being torn down, when the clock cannot be read.
             self.clients.mark_disconnected(client);
-            self.env.request_flush();
+            self.env.wake();
         }
     }
 }

@@ -90,7 +90,7 @@ impl Frontend {
         let old = std::mem::replace(&mut session.tracking, mode.map(Box::new));
         self.tracking.set_mode(session.id, old.as_deref(), session.tracking.as_deref());
         if old.is_some() {
-            self.env.request_flush(); // the table may have to be freed
+            self.env.wake(); // the table may have to be freed
         }
     }
 }

@@ -14,8 +14,6 @@ use super::cgroups::control_groups;
 
 /// The share of the quota that background work may fill. The rest is for bursts of requests.
 const QUOTA_SHARE: f64 = 0.75;
-/// The CPU time above that share which needs no pause. Timers are too coarse for shorter pauses.
-const BURST: Duration = Duration::from_millis(1);
 /// The most CPU time that one pause makes up for. Background work thus continues even if the
 /// clients alone use more than the share.
 const PAUSE_CPU_MAX: Duration = Duration::from_millis(2);
@@ -51,8 +49,8 @@ impl CpuQuota {
     fn record(&mut self, cores: f64, elapsed: Duration, cpu: Duration) -> Duration {
         let allowed_cores = cores * QUOTA_SHARE;
         let excess = (self.excess + cpu).saturating_sub(elapsed.mul_f64(allowed_cores));
-        self.excess = excess.min(BURST + PAUSE_CPU_MAX);
-        self.excess.saturating_sub(BURST).div_f64(allowed_cores)
+        self.excess = excess.min(PAUSE_CPU_MAX);
+        self.excess.div_f64(allowed_cores)
     }
 }
 

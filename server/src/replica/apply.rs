@@ -29,7 +29,8 @@ use super::blocked::{
 };
 use super::early_messages::EarlyMessages;
 use super::publish::{Publisher, WaitingPublishes, message_sender};
-use super::writes::{AwaitedReplies, RefusedRequest, RequestFlags};
+use super::refused::{RefusedRequest, RequestFlags};
+use super::writes::AwaitedReplies;
 use super::{Origin, Proposals, Replica};
 use crate::client::pops::{OpenPop, PopLedger};
 use crate::client::session::Session;
@@ -179,7 +180,6 @@ impl Replica {
             }
         }
         let ClientSink { denials, users, .. } = sink;
-        self.proposals.record_apply();
         self.report_cancellation(was_on_hold);
         self.record_digests(checkpoints, flushes);
         self.record_replay_cost(entries, work);

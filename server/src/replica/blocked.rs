@@ -175,7 +175,7 @@ impl Replica {
             UNBLOCK_TICKET => entry::push_unblock(open, id, latest, id, mode),
             _ => push_unsubscribe(open, id, latest),
         });
-        env.request_flush();
+        env.wake();
     }
 
     /// Disconnects subscribers that missed messages because a snapshot was installed. `before` is
@@ -235,7 +235,7 @@ impl Replica {
         }
         let (latest, mode) = (UnixMillis(u64::MAX), UnblockMode::Disconnected);
         for id in ids {
-            self.departure_sequence = self.propose_now((Principal::INTERNAL, None), |batch| {
+            self.departure_sequence = self.propose_internal((Principal::INTERNAL, None), |batch| {
                 entry::push_unblock(batch, entry::INTERNAL_CLIENT, latest, id, mode);
             });
         }

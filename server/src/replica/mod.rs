@@ -1,6 +1,6 @@
 //! This node's copy of the state machine, and the requests that wait for it.
 //!
-//! A write is encoded into the open batch (`writes.rs`), gets a sequence number at the next flush
+//! A write is encoded into the open batch (`writes.rs`), gets a sequence number when that batch leaves
 //! (`proposals.rs`), and goes to the Raft driver (`raft.rs`). Each node replies to its own clients
 //! when it applies the entry (`apply.rs`). A read waits until the state has reached a read index
 //! (`reads/`). A blocking command waits in the replicated state, and `blocked.rs` tracks the client
@@ -28,6 +28,7 @@ mod publish;
 mod raft;
 pub mod rdb_save;
 mod reads;
+mod refused;
 mod room;
 pub mod sandbox;
 mod scrub;
@@ -49,7 +50,6 @@ use steadfast_core::state::gateways::GatewayState;
 use steadfast_core::txn::Sandbox;
 use steadfast_replication::api::{DriverRequest, Status};
 use steadfast_replication::types::{LogDigests, StateHealth};
-use tokio::sync::Notify;
 
 pub(crate) use apply::{AppliedTransaction, ApplyContext, UserEvents};
 pub(crate) use cancellations::SkippedRequests;
@@ -59,10 +59,10 @@ pub(crate) use loading::LoadingLog;
 pub(crate) use proposals::{Origin, Proposals};
 pub(crate) use raft::RaftHandle;
 pub(crate) use rdb_save::RdbSaves;
+pub(crate) use refused::RefusedRequest;
 pub(crate) use scrub::Scrubber;
 pub(crate) use startup::Startup;
 pub(crate) use wait::DeferredCommands;
-pub(crate) use writes::RefusedRequest;
 
 use blocked::BlockedRequests;
 use early_messages::EarlyMessages;
@@ -115,8 +115,6 @@ pub(crate) struct Replica {
     refused: Vec<RefusedRequest>,
     /// No flush was applied after this Unix time in milliseconds.
     last_flush_ms: u64,
-    /// Notified when values remain to be freed or defragmented.
-    has_garbage: Rc<Notify>,
 }
 
 impl Replica {
@@ -150,7 +148,6 @@ impl Replica {
             transactions: Vec::new(),
             refused: Vec::new(),
             last_flush_ms: 0,
-            has_garbage: Rc::default(),
         }
     }
 
@@ -170,9 +167,24 @@ impl Replica {
         Arc::clone(self.raft.status())
     }
 
-    /// Returns the connection to the Raft driver, for control requests.
-    pub(crate) const fn raft(&mut self) -> &mut RaftHandle {
+    /// Returns the connection to the Raft driver, for control requests. They leave in the next turn.
+    pub(crate) fn raft(&mut self, env: &Env) -> &mut RaftHandle {
+        env.wake();
         &mut self.raft
+    }
+
+    pub(crate) fn send_control_requests(&mut self, config: &Config) {
+        self.raft.send_control_requests(config);
+    }
+
+    /// Sends the applied index, if no other request has carried it to the driver.
+    pub(crate) fn send_applied(&mut self) {
+        self.raft.send_applied();
+    }
+
+    /// Returns true if a request to the driver was lost. The node must then stop.
+    pub(crate) const fn is_driver_overloaded(&self) -> bool {
+        self.raft.is_overloaded()
     }
 
     #[inline]
@@ -269,7 +281,7 @@ impl Replica {
         if env.config().history_limits() != before.history_limits() {
             self.raft.update_history_limits();
         }
-        env.request_flush();
+        env.wake();
         if env.config().request_timeout() < before.request_timeout() {
             let deadline = env.deadline();
             self.proposals.cap_deadlines(deadline);
@@ -289,6 +301,7 @@ impl Replica {
             "the log stays open until all writes are answered"
         );
         lifecycle.begin_closing_log();
+        self.raft.send_batch();
         self.raft.send(DriverRequest::Shutdown);
     }
 
@@ -307,39 +320,27 @@ impl Replica {
         front.lifecycle.stop(result);
     }
 
-    /// Frees some deleted values. Returns true if none are left. One step runs in each event loop
-    /// iteration, and one per millisecond while work remains (`event_loop/tasks.rs`).
-    pub(crate) fn free_step(&mut self) -> bool {
-        self.machine.reclaim(FREED_KEYS_PER_STEP)
+    /// Frees some deleted values.
+    pub(crate) fn free_step(&mut self) {
+        self.machine.reclaim(FREED_KEYS_PER_STEP);
     }
 
-    /// Frees some deleted values and merges some of the gaps that they have left. Leaves the rest to
-    /// the task that waits for [`Self::garbage_notify`].
-    pub(crate) fn begin_freeing(&mut self) {
+    /// Frees some deleted values and merges some of the gaps that they have left. It follows the work that
+    /// has deleted them, so that it keeps up however long the background jobs pause.
+    pub(crate) fn reclaim_step(&mut self) {
         self.machine.defragment();
-        if !self.free_step() || self.machine.is_fragmented() {
-            self.has_garbage.notify_one();
-        }
+        self.free_step();
     }
 
-    /// Continues a defragmentation. Returns false if none was in progress.
-    pub(crate) fn defragment_step(&mut self) -> bool {
-        let is_due = self.machine.is_fragmented();
-        if is_due {
-            self.machine.defragment();
-            self.progress.record_progress(); // writes are waiting for this
-        }
-        is_due
+    /// Continues a defragmentation.
+    pub(crate) fn defragment_step(&mut self) {
+        self.machine.defragment();
+        self.progress.record_progress(); // writes are waiting for this
     }
 
     /// Returns true if no write may be proposed or applied before a snapshot or a defragmentation
     /// has taken another step. Such a write could take the process over its memory limit.
     pub(crate) fn writes_await_background_work(&self, config: &Config) -> bool {
         self.snapshot_pressure(config) >= 1.0 || self.machine.is_fragmented()
-    }
-
-    /// Returns a handle that is notified when values remain to be freed or defragmented.
-    pub(crate) fn garbage_notify(&self) -> Rc<Notify> {
-        Rc::clone(&self.has_garbage)
     }
 }

@@ -31,10 +31,6 @@ pub(crate) struct Proposals<O> {
     open: Vec<u8>,
     start: usize,
     waiting: VecDeque<WaitingRequest<O>>,
-    /// Whether an entry has been applied since the oldest waiting request arrived.
-    has_waited: bool,
-    /// The last sequence number of the latest batch that is not internal.
-    batch_sequence: u64,
     /// The result of [`Self::memory_of_first`].
     first_memory: Option<RequestMemory>,
     /// The disk space of the oldest waiting request.
@@ -93,8 +89,6 @@ impl<O> Proposals<O> {
             open: Vec::new(),
             start: 0,
             waiting: VecDeque::new(),
-            has_waited: false,
-            batch_sequence: 0,
             first_memory: None,
             reservation: Reservation::None,
             reservation_ticket: 0,
@@ -129,18 +123,9 @@ impl<O> Proposals<O> {
         !self.waiting.is_empty()
     }
 
-    /// Returns true if the open batch has room for more requests, and may wait for the next entry.
-    /// It waits for the previous batch, but only once for other entries, because a stream of those
-    /// could otherwise starve it.
-    pub(super) fn may_stay_open(&self) -> bool {
-        self.has_waiting()
-            && self.waiting_bytes() < PROPOSAL_BYTES_MAX
-            && !(self.has_waited && self.is_applied(self.batch_sequence))
-    }
-
-    /// Records that entries have been applied.
-    pub(super) fn record_apply(&mut self) {
-        self.has_waited = self.has_waiting();
+    /// Returns the last sequence number that was applied.
+    pub(crate) const fn applied_sequence(&self) -> u64 {
+        self.applied_sequence
     }
 
     /// Returns true if any request still needs a reply.
@@ -302,7 +287,7 @@ impl<O> Proposals<O> {
         if let (Some(batch), Some(memory)) = (self.numbered.back_mut(), self.first_memory) {
             batch.memory = memory;
         }
-        (self.open, self.batch_sequence) = (open, self.last_sequence());
+        self.open = open;
         self.discard_front(bytes);
     }
 
@@ -311,7 +296,6 @@ impl<O> Proposals<O> {
     /// quadratic time.
     fn discard_front(&mut self, bytes: usize) {
         self.start += bytes;
-        self.has_waited &= self.has_waiting();
         if bytes > 0 {
             (self.first_memory, self.reservation) = (None, Reservation::None);
         }
@@ -505,22 +489,6 @@ mod tests {
             |sequence, op| proposals.push((sequence, op.len())),
         );
         proposals
-    }
-
-    #[test]
-    fn batch_waits_for_the_previous_one_and_once_for_other_entries() {
-        let mut batches = Proposals::new();
-        batches.record_apply();
-        push(&mut batches, 1, 10, 8);
-        assert!(batches.may_stay_open());
-        batches.record_apply();
-        assert!(!batches.may_stay_open());
-        assign_sequence(&mut batches);
-        push(&mut batches, 1, 11, 8);
-        batches.record_apply();
-        assert!(batches.may_stay_open());
-        push(&mut batches, 1, 12, PROPOSAL_BYTES_MAX);
-        assert!(!batches.may_stay_open());
     }
 
     #[test]

@@ -1,24 +1,23 @@
 //! The event loop's end of the channel to the Raft driver. Control requests, such as snapshots and
-//! leadership transfers, are coalesced and sent once per flush, because clients can repeat them
+//! leadership transfers, are coalesced and sent once per turn, because clients can repeat them
 //! indefinitely and the channel is bounded.
 //!
 //! The applied index is sent with the next request or at the next timer tick, so that a small write
 //! does not wake the driver once more. Only a large backlog needs it sooner.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use steadfast_replication::api::{DriverRequest, MembershipChange, Status};
 use steadfast_replication::types::{Checkpoint, DatabaseSet};
+use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Notify, mpsc};
 
 use super::Origin;
 use crate::config::Config;
-use crate::env::Env;
 
-/// Maximum number of membership changes sent per flush. The rest wait for the next flush.
+/// Maximum number of membership changes sent per turn. The rest wait for the next one.
 const CHANGES_MAX: usize = 32;
 /// The applied index is sent immediately once this many bytes of entries are unreported.
 const UNREPORTED_BYTES_MAX: usize = 16 << 10;
@@ -37,10 +36,13 @@ pub(crate) struct RaftHandle {
     last_query: u64,
     /// Set if a request was lost because the channel was full. The node must then stop.
     is_overloaded: bool,
-    flush: Rc<Notify>,
+    /// The proposals that leave with the next batch, each with its sequence number.
+    unsent: Vec<(u64, Bytes)>,
+    /// Whether the next batch must advance log time, even if it has no proposal.
+    needs_tick: bool,
 }
 
-/// The control requests since the last flush.
+/// The control requests since the last turn.
 #[derive(Default)]
 #[allow(clippy::struct_excessive_bools)] // the requests are independent
 struct ControlRequests {
@@ -60,7 +62,6 @@ struct ControlRequests {
 
 impl RaftHandle {
     pub(crate) fn new(
-        env: &Env,
         status: Arc<Status>,
         requests: mpsc::Sender<DriverRequest>,
         origin: Origin,
@@ -74,7 +75,8 @@ impl RaftHandle {
             unreported_bytes: 0,
             last_query: 0,
             is_overloaded: false,
-            flush: env.flush_requested(),
+            unsent: Vec::new(),
+            needs_tick: false,
         }
     }
 
@@ -91,28 +93,46 @@ impl RaftHandle {
         self.origin.incarnation = incarnation;
     }
 
-    /// Sends a request immediately. Returns false if the driver is overloaded or has stopped. A
-    /// stopped driver reports its own error.
-    pub(super) fn try_send(&mut self, request: DriverRequest) -> bool {
-        self.send_applied();
-        self.push(request)
-    }
-
-    fn push(&mut self, request: DriverRequest) -> bool {
-        if self.is_overloaded {
-            return false; // the driver must not see a gap in the requests
-        }
-        let sent = self.requests.try_send(request);
-        if let Err(TrySendError::Full(_)) = sent {
-            self.is_overloaded = true;
-            self.flush.notify_one();
-        }
-        sent.is_ok()
-    }
-
-    /// Sends a request immediately, unless the node is about to stop.
+    /// Sends a request immediately, unless the node is about to stop. A stopped driver reports its own error.
     pub(super) fn send(&mut self, request: DriverRequest) {
-        self.try_send(request);
+        self.send_applied();
+        self.push(request);
+    }
+
+    fn push(&mut self, request: DriverRequest) {
+        // The driver must not see a gap in the requests.
+        self.is_overloaded = self.is_overloaded
+            || matches!(self.requests.try_send(request), Err(TrySendError::Full(_)));
+    }
+
+    pub(super) fn add_proposal(&mut self, sequence: u64, op: Bytes) {
+        self.unsent.push((sequence, op));
+    }
+
+    pub(super) const fn add_tick(&mut self) {
+        self.needs_tick = true;
+    }
+
+    pub(super) fn first_unsent_sequence(&self) -> Option<u64> {
+        self.unsent.first().map(|(sequence, _)| *sequence)
+    }
+
+    /// Returns the size of the unsent proposals, or `None` if there is not even a tick.
+    pub(super) fn unsent_bytes(&self) -> Option<usize> {
+        let bytes = self.unsent.iter().map(|(_, op)| op.len()).sum();
+        (bytes > 0 || self.needs_tick).then_some(bytes)
+    }
+
+    /// Sends the tick and the proposals.
+    pub(super) fn send_batch(&mut self) {
+        if std::mem::take(&mut self.needs_tick) {
+            self.send(DriverRequest::Tick);
+        }
+        let mut unsent = std::mem::take(&mut self.unsent);
+        unsent
+            .drain(..)
+            .for_each(|(sequence, op)| self.send(DriverRequest::Proposal { sequence, op }));
+        self.unsent = unsent;
     }
 
     /// Counts an applied entry of this size in bytes.
@@ -129,28 +149,22 @@ impl RaftHandle {
     }
 
     /// Sends the deferred `DriverRequest::Applied`, if there is one.
-    pub(crate) fn send_applied(&mut self) {
+    pub(super) fn send_applied(&mut self) {
         if let Some(applied) = self.applied.take() {
             self.unreported_bytes = 0;
             self.push(applied);
         }
     }
 
-    /// Returns true if a request was lost because the driver could not keep up. The next flush then
+    /// Returns true if a request was lost because the driver could not keep up. The next turn then
     /// stops the node.
-    pub(crate) const fn is_overloaded(&self) -> bool {
+    pub(super) const fn is_overloaded(&self) -> bool {
         self.is_overloaded
-    }
-
-    /// Requests a flush, and returns the queue of control requests.
-    fn queue(&mut self) -> &mut ControlRequests {
-        self.flush.notify_one();
-        &mut self.queued
     }
 
     /// Queries the leader for the index up to which each member has persisted the log.
     pub(crate) fn query_match_indexes(&mut self) {
-        self.queue().match_indexes = true;
+        self.queued.match_indexes = true;
     }
 
     /// Returns the ID of the last query sent for [`Self::query_match_indexes`].
@@ -159,43 +173,43 @@ impl RaftHandle {
     }
 
     pub(super) fn request_snapshot(&mut self) {
-        self.queue().snapshot = true;
+        self.queued.snapshot = true;
     }
 
     /// Makes this node sync its log up to `index`.
     pub(super) fn request_sync(&mut self, index: u64) {
-        self.queue().sync = Some(index);
+        self.queued.sync = Some(index);
     }
 
     /// On the leader, transfers leadership to node `to`, or by default to the node with the longest
     /// log.
     pub(crate) fn transfer_leadership(&mut self, to: Option<u64>) {
-        self.queue().transfer = Some(to.unwrap_or(0));
+        self.queued.transfer = Some(to.unwrap_or(0));
     }
 
     /// On the leader, starts a membership change. Returns a ticket that INFO uses to identify the
     /// change if it is rejected.
     pub(crate) fn change_members(&mut self, change: MembershipChange) -> u64 {
         let ticket = self.status.next_ticket();
-        self.queue().changes.push_back((ticket, change));
+        self.queued.changes.push_back((ticket, change));
         ticket
     }
 
     /// Sends the driver the session timeout, which is derived from `request-timeout`.
     pub(super) fn update_session_timeout(&mut self) {
-        self.queue().session_timeout = true;
+        self.queued.session_timeout = true;
     }
 
     /// Sends the driver the limits of the retained history.
     pub(super) fn update_history_limits(&mut self) {
-        self.queue().history_limits = true;
+        self.queued.history_limits = true;
     }
 
     /// Starts removing all past states from this node's disk. Returns a ticket that INFO shows once
     /// they are gone.
     pub(crate) fn purge_history(&mut self) -> u64 {
         let ticket = self.status.next_ticket();
-        self.queue().purge = Some(ticket);
+        self.queued.purge = Some(ticket);
         ticket
     }
 
@@ -214,7 +228,7 @@ impl RaftHandle {
     }
 
     /// Sends the queued control requests.
-    pub(crate) fn flush(&mut self, config: &Config) {
+    pub(super) fn send_control_requests(&mut self, config: &Config) {
         let mut queued = std::mem::take(&mut self.queued);
         if queued.match_indexes {
             self.last_query += 1;
@@ -242,7 +256,7 @@ impl RaftHandle {
             self.send(DriverRequest::Change { ticket, change });
         }
         if !queued.changes.is_empty() {
-            self.queue().changes = queued.changes;
+            self.queued.changes = queued.changes;
         }
     }
 }
@@ -250,28 +264,26 @@ impl RaftHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::os::SystemClock;
 
     /// After a request is lost, no further requests are sent, even if the channel has capacity
     /// again.
     #[test]
     fn no_request_is_sent_after_one_is_lost() {
-        let env = Env::new(Config::default(), Arc::new(SystemClock), Rc::new(()));
         let (sender, mut receiver) = mpsc::channel(1);
-        let mut raft =
-            RaftHandle::new(&env, Arc::default(), sender, Origin { node: 1, incarnation: 1 });
-        assert!(raft.try_send(DriverRequest::Tick) && !raft.is_overloaded());
-        assert!(!raft.try_send(DriverRequest::Tick) && raft.is_overloaded());
+        let mut raft = RaftHandle::new(Arc::default(), sender, Origin { node: 1, incarnation: 1 });
+        for is_overloaded in [false, true] {
+            raft.send(DriverRequest::Tick);
+            assert_eq!(raft.is_overloaded(), is_overloaded);
+        }
         assert!(receiver.try_recv().is_ok());
-        assert!(!raft.try_send(DriverRequest::Tick) && receiver.try_recv().is_err());
+        raft.send(DriverRequest::Tick);
+        assert!(receiver.try_recv().is_err());
     }
 
     #[test]
     fn applied_index_waits_for_the_next_request_or_a_large_entry() {
-        let env = Env::new(Config::default(), Arc::new(SystemClock), Rc::new(()));
         let (sender, mut receiver) = mpsc::channel(8);
-        let mut raft =
-            RaftHandle::new(&env, Arc::default(), sender, Origin { node: 1, incarnation: 1 });
+        let mut raft = RaftHandle::new(Arc::default(), sender, Origin { node: 1, incarnation: 1 });
         let apply = |raft: &mut RaftHandle, index, bytes| {
             raft.count_applied(bytes);
             raft.defer_applied(DriverRequest::Applied {

@@ -197,7 +197,7 @@ impl DeferredCommands {
             };
             client.block_state.end_deferred();
             if command == DeferredCommand::Dump && reply == Reply::Ok {
-                replica.request_dump(front.env.config(), waiter.to.clone());
+                replica.request_dump(&front.env, waiter.to.clone());
             } else {
                 waiter.to.send(&front.clients, &reply);
             }
@@ -205,7 +205,7 @@ impl DeferredCommands {
         });
         self.waiters = waiters;
         if must_query {
-            replica.raft.query_match_indexes();
+            replica.raft(&front.env).query_match_indexes();
         }
     }
 
@@ -302,7 +302,7 @@ fn begin(
         DeferredCommand::Durability(requirement) => {
             let index = client.last_write();
             if requirement.local == Some(true) && !is_synced(replica, front.env.config(), index) {
-                replica.raft.request_sync(applied);
+                replica.raft(&front.env).request_sync(applied);
             }
             Some(index)
         }
@@ -310,7 +310,7 @@ fn begin(
         DeferredCommand::Shutdown { .. } => None,
         DeferredCommand::Dump => {
             if !replica.has_dump_since(applied) {
-                replica.request_snapshot();
+                replica.request_snapshot(&front.env);
             }
             Some(applied)
         }

@@ -13,7 +13,6 @@ use steadfast_core::entry::{self, Principal};
 use steadfast_core::level_1;
 use steadfast_core::machine::Outcome;
 use steadfast_core::machine::control::Control;
-use steadfast_core::shard::Layout;
 use steadfast_core::spec::Flags;
 use steadfast_replication::api::{DriverRequest, PROPOSALS_INFLIGHT_BYTES_MAX};
 use steadfast_replication::types::PROPOSAL_WINDOW_BYTES;
@@ -39,56 +38,6 @@ const AWAITED_MAX: usize = 8;
 
 /// For each sequence number of [`Replica::propose_awaited`], where to send the outcome.
 pub(super) type AwaitedReplies = BTreeMap<u64, oneshot::Sender<Outcome<'static>>>;
-
-/// A request that was not applied, because this shard did not serve its slot.
-pub(crate) struct RefusedRequest {
-    pub(crate) to: ReplyTo,
-    pub(crate) slot: u16,
-    /// The encoded request, or nothing if this node has no copy of it.
-    encoded: Vec<u8>,
-    flags: RequestFlags,
-    /// The number of the batch that was frozen after the request's entry, or 0 if there was none.
-    batch: Option<u64>,
-}
-
-/// What a connection records about a request in flight.
-#[derive(Clone, Copy)]
-pub(super) struct RequestFlags {
-    pub(super) may_block: bool,
-    /// Whether its reads are tracked for client-side caching.
-    pub(super) is_tracked: bool,
-}
-
-impl RefusedRequest {
-    /// Charges the request to its connection, which runs no command until all its replies are ready.
-    pub(super) fn hold(to: ReplyTo, slot: u16, encoded: Vec<u8>, flags: RequestFlags) -> Self {
-        if flags.may_block {
-            to.client.block_state.propose(to.ticket); // the connection must notice that its client has left
-        }
-        to.client.replies.borrow_mut().stall();
-        to.client.replies.borrow_mut().charge_request(encoded.len());
-        Self { to, slot, encoded, flags, batch: None }
-    }
-
-    /// Must be called with the layout after the request's entry. Later calls change nothing.
-    pub(super) fn record_batch(&mut self, layout: Option<&Layout>) {
-        self.batch.get_or_insert_with(|| layout.and_then(Layout::frozen_batch).unwrap_or(0));
-    }
-
-    /// Returns whether the request was refused because of the batch with this number.
-    pub(crate) fn is_refused_by(&self, batch: u64) -> bool {
-        self.batch == Some(batch)
-    }
-
-    /// Ends the wait, and returns where to send the reply.
-    pub(crate) fn release(self) -> ReplyTo {
-        if self.flags.may_block {
-            self.to.client.block_state.unblock_from_keys();
-        }
-        self.to.client.replies.borrow_mut().release_request(self.encoded.len());
-        self.to
-    }
-}
 
 /// Returns the name under which a client's requests are logged, which is empty if there is none.
 /// `level` is that of the applied state. The level of a later entry is never lower.
@@ -179,29 +128,9 @@ impl Replica {
                 encode(open, LATEST_UNSET);
             });
         });
-        front.env.request_flush();
+        front.env.wake();
         front.stats.activity.leave_untimed(); // the command is timed when it is applied
         ticket
-    }
-
-    /// Queues a request for the log again, after the move of its slot was aborted. No later write of
-    /// its connection may be in flight.
-    pub(crate) fn propose_again(&mut self, env: &Env, request: RefusedRequest) {
-        let client = &request.to.client;
-        // The cleanup of a muted connection may be in the log already. A pop would lose its element.
-        let has_left = client.is_closed()
-            || client.replies.borrow().is_muted()
-            || request.flags.may_block && client.has_input_ended();
-        if has_left || request.encoded.is_empty() {
-            return request.release().close_without_reply();
-        }
-        let RefusedRequest { to, encoded, flags, .. } = request;
-        to.client.replies.borrow_mut().release_request(encoded.len());
-        if flags.is_tracked {
-            to.client.replies.borrow_mut().mark_tracked(to.ticket);
-        }
-        self.proposals.push(env.deadline(), to, |open| open.extend_from_slice(&encoded));
-        env.request_flush();
     }
 
     /// Queues the read at the head of a client's reply queue for the log.
@@ -215,18 +144,19 @@ impl Replica {
                 encode_read(env.config(), open, (client.id, name), read, password);
             });
         });
-        env.request_flush();
+        env.wake();
     }
 
-    /// Proposes a control request immediately, ahead of the queue. Returns its last sequence number.
+    /// Proposes a control request ahead of the queue. Returns its last sequence number.
     pub(super) fn propose_control(&mut self, env: &Env, control: &Control) -> u64 {
+        env.wake();
         self.propose_control_until(self.deadlines_by_size(env)(0).0, control)
     }
 
     /// Proposes a control request that may be applied only until log time `latest`. Returns its
     /// last sequence number.
     pub(crate) fn propose_control_until(&mut self, latest: UnixMillis, control: &Control) -> u64 {
-        self.propose_now((Principal::INTERNAL, None), |batch| {
+        self.propose_internal((Principal::INTERNAL, None), |batch| {
             control.push(batch, entry::INTERNAL_CLIENT, latest);
         })
     }
@@ -247,23 +177,23 @@ impl Replica {
             && self.check_health().and_then(|()| self.admit_write(Flags::empty())).is_ok();
         can_propose.then(|| {
             let (sender, receiver) = oneshot::channel();
-            let sequence = self.propose_now(caller, encode);
+            let sequence = self.propose_internal(caller, encode);
             self.awaited.insert(sequence, sender);
-            front.env.request_flush();
+            front.env.wake();
             receiver
         })
     }
 
-    /// Numbers the request that `encode` writes, and sends it ahead of the queue. Returns its last
-    /// sequence number.
-    pub(super) fn propose_now(
+    /// Numbers the request that `encode` writes, ahead of the queue. It leaves with the next batch.
+    /// Returns its last sequence number.
+    pub(super) fn propose_internal(
         &mut self,
         (principal, password): (Principal<'_>, Option<&PasswordHash>),
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> u64 {
         let encode = |batch: &mut Vec<u8>| entry::push_as(batch, principal, password, encode);
         self.proposals.assign_sequence_internal(self.raft.origin(), encode, |sequence, op| {
-            self.raft.send(DriverRequest::Proposal { sequence, op });
+            self.raft.add_proposal(sequence, op);
         })
     }
 
@@ -293,25 +223,20 @@ impl Replica {
         front.lifecycle.has_started() && !self.is_restoring() && self.status().leader_id() != 0
     }
 
-    /// Returns true if the open batch should collect more requests until the running sync ends. On
-    /// a sole voter, it would share the next sync with later requests anyway.
-    pub(crate) fn keeps_batch_open(&self) -> bool {
-        self.proposals.may_stay_open() && self.is_sole_voter_syncing()
+    /// Returns the last sequence number that has left for the log, and the size of the numbered proposals
+    /// that have not. That is `None` unless a proposal or a tick is waiting.
+    pub(crate) fn sent_proposals(&self) -> (u64, Option<usize>) {
+        let next = self.raft.first_unsent_sequence();
+        (next.map_or_else(|| self.proposals.last_sequence(), |it| it - 1), self.raft.unsent_bytes())
     }
 
-    /// Returns true if this node is the only voter, and an entry is on its way through the log.
-    pub(super) fn is_sole_voter_syncing(&self) -> bool {
-        self.is_sole_voter()
-            && (self.proposals.proposals_inflight() > 0
-                || self.machine.applied_index() < self.status().last_index())
+    pub(crate) fn send_numbered(&mut self) {
+        self.raft.send_batch();
     }
 
-    /// Numbers and sends queued requests, up to the in-flight limits. Returns false if the driver
-    /// did not accept a proposal.
-    pub(crate) fn send_proposals(&mut self, env: &Env) -> bool {
-        let mut is_sent = true;
-        while is_sent
-            && self.proposals.has_waiting()
+    /// Numbers queued requests, up to the in-flight limits.
+    pub(crate) fn number_waiting_requests(&mut self, env: &Env) {
+        while self.proposals.has_waiting()
             && self.proposals.proposals_inflight() < INFLIGHT_MAX
             && self.proposals.bytes_inflight() < PROPOSALS_INFLIGHT_BYTES_MAX
             && !self.next_request_awaits_disk_space(env)
@@ -327,10 +252,9 @@ impl Replica {
                 deadline
             };
             self.proposals.assign_sequence(self.raft.origin(), stamp, |sequence, op| {
-                is_sent &= self.raft.try_send(DriverRequest::Proposal { sequence, op });
+                self.raft.add_proposal(sequence, op);
             });
         }
-        is_sent
     }
 
     /// A numbered request cannot be withdrawn, so it needs its disk space first. A disk counts as full
@@ -352,7 +276,6 @@ impl Replica {
             let is_full_alone = self.status().disk_full() && !self.status().lacks_disk_space();
             reject_unsent(front, &to, (!is_full_alone).then_some(&errors::NO_DISK_SPACE));
         }
-        front.env.request_flush();
     }
 
     /// Returns the bytes that can be added before the queue is full.

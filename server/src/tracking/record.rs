@@ -76,7 +76,7 @@ impl Tracking {
         }
         cx.clients.budget().set_tracking_bytes(self.table.memory_bytes());
         if self.table.exceeds(limits) {
-            cx.env.request_flush();
+            cx.env.wake();
         }
     }
 

@@ -543,7 +543,7 @@ struct SimulatedProcess;
 
 impl Process for SimulatedProcess {
     fn pause_for_cpu_quota(&self) -> Duration {
-        Duration::from_millis(1)
+        Duration::from_millis(2)
     }
 }
 

@@ -440,7 +440,8 @@ fn undo_leaves_out_the_elements_that_were_removed_by_name() {
                XADD x 1 n 1; XADD x 2 n 2; XADD x 3 n 3; XGROUP CREATE x g 0; XGROUP CREATE x slow 0; \
                XREADGROUP GROUP g ann STREAMS x >";
     let later = "ZADD z 9 a 9 new; ZREM z a; EVAL redis.call('ZREM','z','b') 0; SREM s a; SADD s b; SMOVE s t b; \
-                 HDEL h a; HGETDEL h FIELDS 1 b; HEXPIRE h 0 FIELDS 1 c; HGETEX h EX 0 FIELDS 1 e; LREM l 2 a; LREM l 0 b; LREM gone 1 a; LREM r -2 a; \
+                 HDEL h a; HGETDEL h FIELDS 1 b; HEXPIRE h 0 FIELDS 1 c; HGETEX h EX 0 FIELDS 1 e; LREM l 2 a; LREM l 0 b; \
+                 LREM gone 1 a; LREM r -2 a; \
                  XACK x g 1; XDEL x 2-0; XACKDEL x g ACKED IDS 1 3";
     let (site, expected) = (Site::new(&[]), Site::new(&[]));
     for (site, between) in [(&site, "FLUSHALL"), (&expected, "PING")] {

@@ -67,7 +67,7 @@ impl Buffers {
         self.is_output_held
     }
 
-    pub(super) const fn record_flush(&mut self) {
+    pub(super) const fn end_hold(&mut self) {
         self.is_output_held = false;
     }
 }
@@ -551,7 +551,7 @@ mod tests {
     use crate::client::session::Endpoints;
     use crate::config::Config;
     use crate::env::Env;
-    use crate::event_loop::group_commit;
+    use crate::event_loop::batch::{Batch, Departure};
     use crate::os::SystemClock;
     use crate::replica::sandbox::LuaSandbox;
     use crate::replica::{Origin, RaftHandle};
@@ -567,7 +567,7 @@ mod tests {
         let origin = Origin { node: 1, incarnation: 1 };
         let status = Arc::new(Status::default());
         let env = Env::new(config, Arc::new(SystemClock), Rc::new(()));
-        let raft = RaftHandle::new(&env, status, requests, origin);
+        let raft = RaftHandle::new(status, requests, origin);
         let mut event_loop = EventLoop::new(
             env,
             raft,
@@ -716,7 +716,7 @@ mod tests {
         }
         meanwhile();
         event_loop.borrow_mut().end_restore();
-        event_loop.borrow_mut().settle();
+        event_loop.borrow_mut().answer(false);
     }
 
     /// A node that is short of memory discards its keys first, and no read may see that empty state.
@@ -784,35 +784,20 @@ mod tests {
         assert!(reader.decoder.args_capacity() < 9000);
     }
 
-    /// Writes from consecutive iterations share a proposal, up to a limit. A lone write waits for
-    /// one iteration.
-    #[tokio::test]
-    async fn writes_are_batched_while_more_arrive() {
-        for (writes, iterations) in [(1, 1), (3, 3), (100, group_commit::BATCH_ITERATIONS_MAX)] {
+    /// Another poll would find nothing after a lone write. Held replies would leave without the write's.
+    #[test]
+    fn batch_waits_for_the_sockets_only_if_it_may_grow() {
+        for (input, expected) in [
+            (&b"SET key value\r\n"[..], Departure::Now),
+            (b"SET key value\r\nSET key value\r\n", Departure::AfterPoll),
+            (b"CLIENT ID\r\nSET key value\r\nSET key value\r\n", Departure::Now),
+        ] {
             let event_loop = new_event_loop();
+            event_loop.borrow().replica.status().set_sole_voter(true);
             let (mut conn, _other) = (connect(&event_loop), connect(&event_loop));
-            let mut batching =
-                std::pin::pin!(group_commit::collect_batch(&event_loop, std::time::Duration::MAX));
-            let ended = (0..100).find(|iteration| {
-                if *iteration < writes {
-                    exchange(&mut conn, b"SET key value\r\n");
-                }
-                batching.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
-            });
-            assert_eq!(ended, Some(iterations));
+            exchange(&mut conn, input);
+            let facts = event_loop.borrow().batch_facts(false);
+            assert_eq!(Batch::default().departure(&facts, Default::default), expected);
         }
-    }
-
-    /// If the write waited for another iteration, the held replies would be sent without the
-    /// write's reply.
-    #[tokio::test]
-    async fn batching_stops_while_output_is_held() {
-        let event_loop = new_event_loop();
-        event_loop.borrow().replica.status().set_sole_voter(true);
-        let (mut conn, _other) = (connect(&event_loop), connect(&event_loop));
-        exchange(&mut conn, b"CLIENT ID\r\nSET key value\r\n");
-        let batching =
-            std::pin::pin!(group_commit::collect_batch(&event_loop, std::time::Duration::MAX));
-        assert!(batching.poll(&mut Context::from_waker(Waker::noop())).is_ready());
     }
 }

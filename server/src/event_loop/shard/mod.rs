@@ -14,6 +14,7 @@ pub(super) mod redirects;
 pub(super) mod routing;
 mod search;
 pub(super) mod status;
+mod upkeep;
 
 use std::cmp::Reverse;
 use std::rc::Rc;

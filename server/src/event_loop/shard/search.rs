@@ -254,7 +254,7 @@ impl ShardNode {
                 return;
             };
             let route = ReadRoute::Search(spec, SearchTarget::ThisShard);
-            node.timers.wake();
+            node.front.env.wake();
             node.enqueue_read(&client, CallSettings::default(), route, &argv);
             client.replies.borrow_mut().close_after_replies();
             client

@@ -328,7 +328,7 @@ impl RdbSaves {
         }
         if self.before_shutdown == SaveBeforeShutdown::Saved && !front.lifecycle.is_stopping() {
             front.lifecycle.request_shutdown();
-            front.env.request_flush();
+            front.env.wake();
         }
         if let Some(error) = self.data_loss.take() {
             replica.stop(front, Err(FatalError::FinalSave(error.into())));
@@ -372,12 +372,12 @@ impl RdbSaves {
             SaveStage::AwaitingSnapshot { .. }
                 if save.attempts > 0 || replica.is_snapshot_due_with_save() =>
             {
-                replica.request_snapshot();
+                replica.request_snapshot(&front.env);
             }
             SaveStage::AwaitingSnapshot { .. } => {
                 let (index, compatibility) = replica.begin_encoding(front, None);
                 self.copy_snapshot_to_file(replica, front, index, compatibility);
-                replica.raft.request_sync(index);
+                replica.raft(&front.env).request_sync(index);
             }
             // The next start does not load the file, so its state must also be durable in the log.
             SaveStage::Writing { index, is_stored: true, .. }

@@ -39,8 +39,6 @@ pub(super) struct PendingReads {
     rounds: ReadRounds<ReplyTo>,
     /// The applied index at the time of the last tick request.
     tick_requested_at: Option<u64>,
-    /// Whether that request has yet to be sent.
-    is_tick_queued: bool,
     seed: Cell<u64>,
     /// When a read was last offered a value for `TIME`, on the monotonic clock.
     time_offered_at: Cell<Duration>,
@@ -51,7 +49,6 @@ impl PendingReads {
         Self {
             rounds: ReadRounds::new(),
             tick_requested_at: None,
-            is_tick_queued: false,
             seed: Cell::new(0),
             time_offered_at: Cell::new(Duration::ZERO),
         }
@@ -166,7 +163,7 @@ impl Replica {
                 coverage::reached(Mark::LeaseExpired);
             }
             self.reads.rounds.join(env.deadline(), to);
-            env.request_flush();
+            env.wake();
         }
     }
 
@@ -225,29 +222,20 @@ impl Replica {
 
     /// On the leader, requests an entry that advances log time. Sends at most one request per
     /// applied index.
-    pub(crate) fn request_tick(&mut self, env: &Env) {
+    pub(super) fn request_tick(&mut self, env: &Env) {
         let at = Some(self.machine.applied_index());
         if self.status().role() == Role::Leader
             && self.reads.tick_requested_at != at
             && !self.would_tick_delay_requests(env)
         {
-            (self.reads.tick_requested_at, self.reads.is_tick_queued) = (at, true);
-            env.request_flush();
-        }
-    }
-
-    /// Sends a requested tick. On a sole voter, it waits for the running sync like the open batch,
-    /// which would otherwise have to wait for the tick's sync as well.
-    pub(crate) fn send_queued_tick(&mut self) {
-        if self.reads.is_tick_queued && !self.is_sole_voter_syncing() {
-            self.reads.is_tick_queued = false;
-            self.raft.send(DriverRequest::Tick);
+            self.reads.tick_requested_at = at;
+            self.raft(env).add_tick();
         }
     }
 
     /// Returns whether the last entry has left work for the next one, such as expired keys or a
     /// backfill.
-    pub(crate) fn has_due_work(&self) -> bool {
+    fn has_due_work(&self) -> bool {
         self.machine.next_deadline().is_some_and(|due| due <= self.machine.last_stamp().time)
     }
 
@@ -260,13 +248,15 @@ impl Replica {
                     && !self.status().progress().lagging_peers.is_empty())
     }
 
-    /// Requests a tick if a key is due to expire. Always sends a new request, because an earlier
-    /// one may have been lost in a leader change.
-    pub(crate) fn request_tick_if_due(&mut self, env: &Env) {
-        if self.machine.next_deadline().is_some_and(|due| due <= self.log_time(env)) {
+    /// Requests a tick if the last entry has left work, or if `checks_clock` and a key is due to expire. In
+    /// that case it always sends a new request, because an earlier one may have been lost in a leader change.
+    pub(crate) fn advance_log_time(&mut self, env: &Env, checks_clock: bool) {
+        if checks_clock && self.machine.next_deadline().is_some_and(|it| it <= self.log_time(env)) {
             self.reads.tick_requested_at = None;
-            self.request_tick(env);
+        } else if !self.has_due_work() {
+            return;
         }
+        self.request_tick(env);
     }
 
     /// Reports this follower's reads to the leader, which needs them to choose the keys to evict.

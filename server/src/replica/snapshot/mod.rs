@@ -1,32 +1,30 @@
 //! Saves the state as a snapshot, restores it from one, and streams it to clients as an RDB file.
 //!
-//! Saving and restoring run in steps between iterations of the event loop (`event_loop/tasks.rs`).
+//! Saving and restoring run in the steps of background jobs (`event_loop/jobs.rs`).
 //! A snapshot is a point-in-time copy of the state at the index where it began. If data changes
 //! before it has been written, the state machine retains the old version.
 //!
 //! Installing a snapshot skips entries, along with their replies and messages. Requests in those
 //! entries get an "applied, reply lost" error, and subscribers are disconnected.
 
-mod pacer;
 mod rdb_stream;
 mod receivers;
 mod replay_cost;
 mod restore;
 mod save;
+mod step_size;
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_replication::storage::StateChunk;
-use tokio::sync::{Notify, mpsc};
-
-pub(crate) use pacer::SnapshotPacer;
+use tokio::sync::mpsc;
 
 use rdb_stream::DumpRequests;
 use receivers::SnapshotCopies;
 use replay_cost::ReplayWork;
 use restore::ActiveRestore;
+use step_size::StepSize;
 
 /// The snapshot that is being saved, and the one that is being restored.
 #[derive(Debug, Default)]
@@ -40,7 +38,6 @@ pub(crate) struct Snapshots {
     /// The size of all entries that this process has applied.
     applied_bytes: u64,
     restore: Option<ActiveRestore>,
-    started_notify: Rc<Notify>,
 }
 
 /// A snapshot that is being encoded.
@@ -52,6 +49,9 @@ struct Encoding {
     bytes: u64,
     /// When a shutdown began to measure its speed, on the monotonic clock, and `bytes` at that time.
     measured_from: Option<(Duration, u64)>,
+    steps: StepSize,
+    /// Set while a receiver holds it up. The time up to which that delay is recorded.
+    delayed_until: Option<Duration>,
 }
 
 impl Snapshots {
@@ -65,14 +65,10 @@ impl Snapshots {
         self.encoding.as_ref()?.log_output.as_ref()
     }
 
-    /// Returns a handle that is notified when a snapshot begins.
-    pub(crate) fn started_notify(&self) -> Rc<Notify> {
-        Rc::clone(&self.started_notify)
-    }
-
-    /// Returns the channel of a snapshot receiver that has no free capacity, if there is one.
-    pub(crate) fn full_receiver(&self) -> Option<mpsc::Sender<Bytes>> {
-        self.copies.full_receiver().cloned()
+    /// Ends the encoding, and closes the channels of its copies. Returns whether there was one.
+    fn end_encoding(&mut self) -> bool {
+        self.copies.clear();
+        self.encoding.take().is_some()
     }
 
     /// Adds the size and instruction cost of applied entries to the replay estimate.

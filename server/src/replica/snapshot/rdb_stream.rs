@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use crate::client::ReplyTo;
 use crate::client::dump::{DUMP_BYTES, Dump};
-use crate::config::Config;
+use crate::env::Env;
 use crate::errors;
 use crate::frontend::Frontend;
 use crate::redis_format::RdbCompatibility;
@@ -82,10 +82,10 @@ impl Replica {
 
     /// Queues a client for a dump of the newest snapshot on disk or, without persistence, of the
     /// next snapshot.
-    pub(crate) fn request_dump(&mut self, config: &Config, to: ReplyTo) {
+    pub(crate) fn request_dump(&mut self, env: &Env, to: ReplyTo) {
         self.snapshots.dumps.waiting.push_back(to);
-        if config.persistence.is_off() {
-            self.request_snapshot();
+        if env.config().persistence.is_off() {
+            self.request_snapshot(env);
         } else {
             self.raft.send(DriverRequest::ReadSnapshot);
         }

@@ -1,4 +1,4 @@
-//! Replaces this node's state with a snapshot, in steps between iterations of the event loop.
+//! Replaces this node's state with a snapshot, in steps between other work.
 //!
 //! A large state takes seconds to load, and clients are served from the old state meanwhile. If
 //! there is not enough memory for both states, the old one is freed first and reads wait. Further
@@ -93,7 +93,7 @@ impl Replica {
     /// Starts replacing the state with the snapshot at `index`. Aborts any local snapshot in
     /// progress, which would be older.
     pub(crate) fn begin_restore(&mut self, config: &Config, index: u64) {
-        if self.snapshots.encoding.take().is_some() {
+        if self.snapshots.end_encoding() {
             self.machine.abandon_snapshot();
         }
         let discards_old_state = config.is_memory_short(self.machine.used_bytes());
@@ -112,10 +112,9 @@ impl Replica {
         Some((restore.decoded_bytes, restore.decoder.state().stored_bytes()))
     }
 
-    /// Frees part of the old state if there is not enough memory for both states. Returns true if
-    /// more remains to be freed.
-    pub(crate) fn free_old_state_step(&mut self) -> bool {
-        self.readable_index().is_none() && !self.free_step()
+    /// Returns true if the old state must be freed further before the new one is decoded.
+    pub(crate) fn is_freeing_old_state(&self) -> bool {
+        self.readable_index().is_none() && self.machine.unfreed() > 0
     }
 
     /// Returns the applied index that reads see. Returns `None` if the old state has been discarded

@@ -1,9 +1,10 @@
 //! Encodes a snapshot while commands keep running.
 //!
-//! Encoding runs in small steps between iterations of the event loop, no faster than the disk
+//! Encoding runs in small steps between other work, no faster than the disk
 //! accepts the output. If data changes in the meantime, the state machine retains the old version
 //! (copy-on-write). If the retained data exceeds the spare memory, writes wait for the snapshot.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,8 +14,9 @@ use steadfast_replication::storage::StateChunk;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::replay_cost::{is_due, is_due_at_shutdown, is_due_with_save};
-use super::{Encoding, Snapshots};
+use super::{Encoding, Snapshots, StepSize};
 use crate::config::Config;
+use crate::env::Env;
 use crate::frontend::Frontend;
 use crate::redis_format::RdbCompatibility;
 use crate::replica::Replica;
@@ -31,9 +33,9 @@ impl Replica {
     }
 
     /// Requests a snapshot, which begins as soon as none is in progress.
-    pub(crate) fn request_snapshot(&mut self) {
+    pub(crate) fn request_snapshot(&mut self, env: &Env) {
         self.snapshots.is_requested = true;
-        self.raft.request_snapshot();
+        self.raft(env).request_snapshot();
     }
 
     /// Returns true if a snapshot for the log is requested, being encoded, or not yet durable.
@@ -65,20 +67,57 @@ impl Replica {
         elapsed.mul_f64(total.saturating_sub(*bytes) as f64 / encoded as f64)
     }
 
-    /// Records that the snapshot waited for a slow receiver. A client is dropped if it holds up
-    /// writes or a shutdown for too long.
-    pub(crate) fn record_snapshot_delay(&mut self, front: &Frontend, delay: Duration) {
-        if self.snapshot_pressure(front.env.config()) >= 1.0
-            || front.lifecycle.is_closing()
-            || self.clients_await_room(front)
-        {
-            self.snapshots.copies.record_write_delay(delay);
+    /// Returns how badly the snapshot must go on. From 1, writes or a shutdown are waiting for it. Evicted
+    /// keys free their memory only once the snapshot has written them.
+    pub(crate) fn snapshot_urgency(&self, front: &Frontend) -> f64 {
+        if front.lifecycle.is_closing() || self.clients_await_room(front) {
+            return 1.0;
         }
+        self.snapshot_pressure(front.env.config())
     }
 
-    /// Closes the channels of all copies, because the snapshot has ended.
-    pub(crate) fn end_snapshot_copies(&mut self) {
-        self.snapshots.copies.clear();
+    /// Returns a future that waits for a full channel of the snapshot, or `None` if all have room. A client
+    /// is dropped if it holds up an urgent snapshot for too long.
+    pub(crate) fn wait_for_snapshot_room(
+        &mut self,
+        front: &Frontend,
+    ) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
+        let (now, is_urgent) = (front.env.now(), self.snapshot_urgency(front) >= 1.0);
+        let Snapshots { encoding, copies, .. } = &mut self.snapshots;
+        let encoding = encoding.as_mut()?;
+        if let Some(since) = encoding.delayed_until.take().filter(|_| is_urgent) {
+            copies.record_write_delay(now.saturating_sub(since));
+        }
+        if let Some(full) = copies.full_receiver().cloned() {
+            encoding.delayed_until = Some(now);
+            return Some(Box::pin(async move { drop(full.reserve().await) }));
+        }
+        let log = encoding.log_output.clone().filter(|it| it.capacity() == 0 && !it.is_closed())?;
+        Some(Box::pin(async move { drop(log.reserve().await) }))
+    }
+
+    /// Encodes the part of the snapshot that is due before the next pause, as far as its channels have
+    /// room. Returns the duration of the last step.
+    pub(crate) fn advance_snapshot(&mut self, front: &mut Frontend) -> Duration {
+        let totals = |it: &Self| (it.machine.frozen_bytes(), it.snapshots.applied_bytes);
+        loop {
+            let before = totals(self);
+            let Some(Encoding { steps, .. }) = &mut self.snapshots.encoding else { break };
+            steps.end_pause(front.env.config(), before);
+            let bytes = steps.next_step(front.env.config());
+            let took = self.step_snapshot(front, bytes);
+            self.reclaim_step(); // frees the values that were retained for this step
+            let after = totals(self);
+            let (Some(took), Some(encoding)) = (took, &mut self.snapshots.encoding) else { break };
+            if !encoding.steps.is_catching_up() {
+                encoding.steps.begin_pause(after);
+                return took;
+            }
+            if self.wait_for_snapshot_room(front).is_some() {
+                break;
+            }
+        }
+        Duration::ZERO
     }
 
     /// Starts encoding the current state into `chunks`, instead of any snapshot in progress. Returns
@@ -123,8 +162,14 @@ impl Replica {
         front.stats.record_snapshot_step(began, front.env.now());
         front.stats.activity.saves.reset_frozen_bytes();
         self.snapshots.copies.clear();
-        self.snapshots.encoding = Some(Encoding { log_output, bytes: 0, measured_from: None });
-        self.snapshots.started_notify.notify_one();
+        self.snapshots.encoding = Some(Encoding {
+            log_output,
+            bytes: 0,
+            measured_from: None,
+            steps: StepSize::default(),
+            delayed_until: None,
+        });
+        front.env.wake();
         (index, RdbCompatibility::of(&self.machine))
     }
 
@@ -152,12 +197,12 @@ impl Replica {
 
     /// Encodes about `bytes` of the snapshot. All receivers must have room for a chunk. Returns the
     /// elapsed time, or `None` if the snapshot has ended.
-    pub(crate) fn step_snapshot(&mut self, front: &mut Frontend, bytes: usize) -> Option<Duration> {
+    fn step_snapshot(&mut self, front: &mut Frontend, bytes: usize) -> Option<Duration> {
         let log_output = self.snapshots.encoding.as_ref()?.log_output.clone();
         let has_file = self.snapshots.copies.has_file();
         if log_output.as_ref().map_or(!has_file, mpsc::Sender::is_closed) {
             self.machine.abandon_snapshot();
-            self.snapshots.encoding = None;
+            self.snapshots.end_encoding();
             return None;
         }
         let started = front.env.now();
@@ -165,7 +210,7 @@ impl Replica {
             tracing::info!(
                 "the snapshot in progress was abandoned because a request needed its memory; starting another"
             );
-            self.snapshots.encoding = None;
+            self.snapshots.end_encoding();
             // A save begins its next attempt by itself.
             if log_output.is_some() {
                 self.snapshots.is_requested = true;
@@ -176,7 +221,7 @@ impl Replica {
         let (bytes, is_last) = match step {
             Ok(step) => step,
             Err(corruption) => {
-                self.snapshots.encoding = None;
+                self.snapshots.end_encoding();
                 self.stop(front, Err(corruption.into()));
                 return None;
             }
@@ -194,7 +239,7 @@ impl Replica {
             assert!(!matches!(sent, Some(Err(TrySendError::Full(_)))), "no chunk is lost");
         }
         if is_last {
-            self.snapshots.encoding = None;
+            self.snapshots.end_encoding();
             return None;
         }
         Some(elapsed)
@@ -213,7 +258,7 @@ impl Replica {
         }
         let work = self.snapshots.replay_work.remaining(self.status().snapshot_index());
         if is_due(work, self.machine.used_bytes(), self.node_id()) {
-            self.request_snapshot();
+            self.request_snapshot(&front.env);
         }
     }
 
@@ -249,7 +294,7 @@ impl Replica {
         tracing::info!("saving a snapshot to shorten the next start");
         // so that clients of the leader do not have to wait for the snapshot
         self.raft.send(DriverRequest::TransferLeadership { to: None });
-        self.request_snapshot();
+        self.request_snapshot(&front.env);
         true
     }
 }

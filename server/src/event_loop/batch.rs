@@ -1,0 +1,135 @@
+//! The rule for when a batch leaves for the log. A batch has the writes of clients, the node's own
+//! requests, and a tick if one is due. It never waits for requests that have not reached a socket.
+
+use std::time::Duration;
+
+use steadfast_replication::types::PROPOSAL_BYTES_MAX;
+
+use super::EventLoop;
+
+/// The sockets are polled at most this often for one batch, and no poll begins after the delay.
+const POLLS_MAX: usize = 4;
+const POLL_DELAY_MAX: Duration = Duration::from_millis(2);
+
+/// When the batch leaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    Now,
+    /// The turn that applies the next entry decides again.
+    AfterApply,
+    /// The turn decides again once it has polled the sockets.
+    AfterPoll,
+}
+
+/// A log index, and a sequence number of this node.
+type Position = (u64, u64);
+
+/// What the rule looks at.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct BatchFacts {
+    is_empty: bool,
+    bytes: usize,
+    /// On a sole voter: how far the log and the proposals in flight reach, and how far they are applied.
+    sole_voter: Option<(Position, Position)>,
+    /// Whether more writes are likely to have reached the sockets, or to follow the replies of this turn.
+    may_grow: bool,
+}
+
+/// What the rule remembers of the waiting batch.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    /// What was on its way through the log when the batch began.
+    awaited: Option<Position>,
+    /// The size at the last poll.
+    bytes: usize,
+    polls: usize,
+    polls_until: Option<Duration>,
+}
+
+impl Batch {
+    pub(super) fn departure(
+        &mut self,
+        facts: &BatchFacts,
+        now: impl Fn() -> Duration,
+    ) -> Departure {
+        if facts.is_empty || facts.bytes >= PROPOSAL_BYTES_MAX {
+            return Departure::Now;
+        }
+        // The batch could only join the next sync anyway. If a part of it left earlier, that part would get
+        // the next sync, and the rest would wait for a third. Later entries do not extend the wait.
+        if let Some((sent, applied)) = facts.sole_voter {
+            let (index, sequence) = *self.awaited.get_or_insert(sent);
+            if applied.0 < index.min(sent.0) || applied.1 < sequence {
+                return Departure::AfterApply;
+            }
+        }
+        let has_grown = std::mem::replace(&mut self.bytes, facts.bytes) < facts.bytes;
+        if has_grown && facts.may_grow && self.polls < POLLS_MAX {
+            let now = now();
+            if now <= *self.polls_until.get_or_insert(now + POLL_DELAY_MAX) {
+                self.polls += 1;
+                return Departure::AfterPoll;
+            }
+        }
+        Departure::Now
+    }
+
+    /// Begins the next batch, with the bytes that the limits have held back.
+    pub(super) fn restart(&mut self, bytes: usize) {
+        *self = Self { bytes, ..Self::default() };
+    }
+}
+
+impl EventLoop {
+    pub(super) fn batch_facts(&self, has_replies: bool) -> BatchFacts {
+        let (replica, proposals) = (&self.replica, self.replica.proposals());
+        let (sent_sequence, unsent_bytes) = replica.sent_proposals();
+        let sole_voter = replica.is_sole_voter().then(|| {
+            let applied = (self.machine().applied_index(), proposals.applied_sequence());
+            ((replica.status().last_index(), sent_sequence), applied)
+        });
+        BatchFacts {
+            is_empty: !proposals.has_waiting() && unsent_bytes.is_none(),
+            bytes: proposals.waiting_bytes() + unsent_bytes.unwrap_or(0),
+            sole_voter,
+            // Held replies would otherwise leave without the reply to their connection's write.
+            may_grow: proposals.waiting_count() + usize::from(has_replies) > 1
+                && self.front.clients.count() > 1
+                && !self.buffers.is_output_held(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn facts(bytes: usize, sole_voter: Option<(Position, Position)>) -> BatchFacts {
+        BatchFacts { is_empty: false, bytes, sole_voter, may_grow: true }
+    }
+
+    #[test]
+    fn sockets_are_polled_while_the_batch_grows() {
+        for (growing, step_ms, polls) in [(1, 0, 1), (3, 0, 3), (100, 0, POLLS_MAX), (100, 2, 2)] {
+            let mut batch = Batch::default();
+            let left_at = (0..100).find(|at: &usize| {
+                let now = || Duration::from_millis(step_ms * *at as u64);
+                batch.departure(&facts(growing.min(at + 1), None), now) == Departure::Now
+            });
+            assert_eq!(left_at, Some(polls));
+        }
+    }
+
+    #[test]
+    fn sole_voter_waits_only_for_what_was_in_flight_at_the_start() {
+        let mut batch = Batch::default();
+        let mut departure = |bytes, sent, applied| {
+            let facts = BatchFacts { may_grow: false, ..facts(bytes, Some((sent, applied))) };
+            batch.departure(&facts, || Duration::ZERO)
+        };
+        assert_eq!(departure(1, (5, 3), (4, 2)), Departure::AfterApply);
+        assert_eq!(departure(2, (6, 3), (5, 2)), Departure::AfterApply);
+        assert_eq!(departure(PROPOSAL_BYTES_MAX, (6, 3), (5, 2)), Departure::Now);
+        assert_eq!(departure(3, (9, 3), (6, 3)), Departure::Now);
+    }
+}
