@@ -12,12 +12,16 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinHandle;
 
 /// A boxed future that stays on its thread.
 ///
 /// The body of an `async fn` is compiled again in every codegen unit that awaits it, with that
 /// unit's optimization level. Large functions that other crates call return this type instead.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Like [`LocalBoxFuture`], for the driver and its links, which another thread can take over.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A source of time. The monotonic clock drives leases, log time and timeouts, and must keep
 /// counting while the machine is suspended.
@@ -33,28 +37,40 @@ pub trait Clock: Send + Sync {
 }
 
 /// A connected byte stream.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// A task that is aborted when this handle is dropped.
+#[must_use]
+pub struct Task(pub JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
 
 /// The network between nodes: TCP, optionally with TLS. With TLS, a `PermissionDenied` error from
 /// any operation, including a read, means that the remote end is not trusted.
-pub trait Net: Send {
+pub trait Net: Send + Sync {
+    /// Starts a task of the transport. No two of them may run at the same time.
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> Task;
     /// Looks up the addresses of a host name or an IP address. This may take any time.
     fn resolve<'a>(
         &'a self,
         host: &'a str,
         port: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Vec<SocketAddr>>>;
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
     /// Listens on `address`.
-    fn bind(&self, address: SocketAddr) -> LocalBoxFuture<'_, io::Result<Box<dyn Listener>>>;
+    fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>>;
     /// Connects to an address of `host`. With TLS, the certificate must match `host`. Callers apply
     /// a timeout.
     fn connect<'a>(
         &'a self,
         host: &'a str,
         address: SocketAddr,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>>;
+    ) -> BoxFuture<'a, io::Result<Box<dyn Stream>>>;
 }
 
 /// Listens on the first of `addresses` that can be bound, and returns that address too.
@@ -79,9 +95,9 @@ pub async fn bind_first(
 pub const LISTENER_CONNECTIONS_MAX: usize = 128;
 
 /// A port that [`Net::bind`] has bound.
-pub trait Listener {
+pub trait Listener: Send {
     /// Accepts one connection.
-    fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>>;
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Accepted>>;
     /// Returns how many accepted connections may be open at once.
     fn connections_max(&self) -> usize {
         LISTENER_CONNECTIONS_MAX

@@ -1,8 +1,8 @@
 //! The cluster secret, which nodes use to prove to each other that they belong to the same cluster
 //! (`transport::auth`).
 
-use std::cell::Cell;
 use std::fmt::{self, Write as _};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ring::{digest, hmac};
 
@@ -128,7 +128,7 @@ fn key_of(value: &str) -> Key {
 /// any other.
 pub struct SecureRng {
     key: hmac::Key,
-    counter: Cell<u64>,
+    counter: AtomicU64,
 }
 
 impl SecureRng {
@@ -137,17 +137,20 @@ impl SecureRng {
     pub fn new(entropy: Option<u128>, seed: u64, incarnation: u64) -> Self {
         let entropy = entropy.unwrap_or_default().to_le_bytes();
         let material = [&entropy[..], &seed.to_le_bytes(), &incarnation.to_le_bytes()].concat();
-        Self { key: hmac::Key::new(hmac::HMAC_SHA256, &material), counter: Cell::new(0) }
+        Self { key: hmac::Key::new(hmac::HMAC_SHA256, &material), counter: AtomicU64::new(0) }
     }
 
     /// Returns an independent generator.
     pub(crate) fn fork(&self) -> Self {
-        Self { key: hmac::Key::new(hmac::HMAC_SHA256, &self.next_bytes()), counter: Cell::new(0) }
+        Self {
+            key: hmac::Key::new(hmac::HMAC_SHA256, &self.next_bytes()),
+            counter: AtomicU64::new(0),
+        }
     }
 
     /// Returns 32 random bytes.
     pub(crate) fn next_bytes(&self) -> [u8; KEY_BYTES] {
-        let count = self.counter.replace(self.counter.get() + 1);
+        let count = self.counter.fetch_add(1, Ordering::Relaxed);
         let mut bytes = [0; KEY_BYTES];
         bytes.copy_from_slice(hmac::sign(&self.key, &count.to_le_bytes()).as_ref());
         bytes

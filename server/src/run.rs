@@ -1,9 +1,8 @@
 //! Starts a node and runs it until it stops. The simulator calls the same `run` function with
 //! simulated dependencies.
 //!
-//! One thread owns the state machine and the connections (`EventLoop`), and replication runs
-//! concurrently with it. `Placement` selects the threads for the replication loops and does not
-//! change their behavior. `run` must be called in a context that can spawn local tasks.
+//! One thread runs the event loop, the Raft driver and the links to peers. `Placement` decides what else
+//! gets a thread, and does not change behavior. `run` must be called in a context that can spawn local tasks.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -12,9 +11,9 @@ use std::sync::Arc;
 
 use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Status};
 use steadfast_replication::driver::{self, LogWriterTask};
-use steadfast_replication::ports::{Clock, Disk, LocalBoxFuture, Net};
+use steadfast_replication::ports::{BoxFuture, Clock, Disk, Net};
 use steadfast_replication::secret::SecureRng;
-use steadfast_replication::storage::StorageWorkers;
+use steadfast_replication::storage::{Fsync, StorageWorkers};
 use steadfast_replication::transport::shard::ShardAuth;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_local};
@@ -27,7 +26,7 @@ use crate::event_loop::{EventLoop, listeners, shard, turn};
 use crate::http::HttpRequests;
 use crate::import::InitialImport;
 use crate::lifecycle::FatalError;
-use crate::os::{offload_syncs, spawn_thread};
+use crate::os::{NodeRuntime, offload_syncs, spawn_thread};
 use crate::ports::{Listeners, Observer, Process};
 use crate::replica::rdb_save::RdbDirectory;
 use crate::replica::{Origin, RaftHandle, SkippedRequests};
@@ -52,7 +51,7 @@ pub struct NodeDependencies<N> {
     pub seed: u64,
     /// Observes applied entries: an `ApplyTracker`, to which the simulator adds its checkers.
     pub observer: Rc<dyn Observer>,
-    /// Where the replication loops run.
+    /// Where the work that can block runs.
     pub placement: Placement,
     /// Redis data found in the data directory, which is imported before clients are served.
     pub initial_import: Option<InitialImport>,
@@ -62,15 +61,11 @@ pub struct NodeDependencies<N> {
     pub http_requests: Option<HttpRequests>,
 }
 
-/// Where the replication driver and the log writer run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Where the work that can block runs.
 pub enum Placement {
-    /// Runs the loops on dedicated threads, so that a long command adds latency but never causes
-    /// the node to lose leadership. A node without peers cannot lose leadership, so its loops run
-    /// on the event loop's thread to avoid context switches. Snapshot writes and log syncs block on
-    /// the disk, so they always get their own threads.
-    Threads,
-    /// As tasks of the calling runtime.
+    /// Syncs and bulk disk work get their own threads. The node must run on this runtime.
+    Threads(NodeRuntime),
+    /// All work runs in tasks of the calling runtime.
     Tasks,
 }
 
@@ -115,11 +110,9 @@ pub async fn run<N: Listeners>(
     let (request_sender, request_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
     let (event_sender, event_receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
     let (workers, writer, driver) = opened.into_parts();
-    let drive = {
-        let (clock, status) = (Arc::clone(&clock), Arc::clone(&status));
-        move || driver.run(peers, clock, request_receiver, event_sender, status)
-    };
-    spawn_replication(placement, is_single_node, workers, writer, drive)?;
+    let driver =
+        driver.run(peers, Arc::clone(&clock), request_receiver, event_sender, Arc::clone(&status));
+    spawn_replication(placement, &config, workers, writer, driver)?;
     log_banner(&config);
     if !is_single_node {
         process.report_ready(); // a quorum may need nodes that are started after this one
@@ -177,33 +170,34 @@ async fn wait_for_panic(mut tasks: JoinSet<()>) {
 /// and then the workers.
 fn spawn_replication(
     placement: Placement,
-    is_single_node: bool,
-    workers: StorageWorkers,
+    config: &Config,
+    StorageWorkers { snapshots, syncer }: StorageWorkers,
     writer: LogWriterTask,
-    drive: impl FnOnce() -> LocalBoxFuture<'static, ()> + Send + 'static,
+    driver: BoxFuture<'static, ()>,
 ) -> Result<(), RunError> {
-    match placement {
-        Placement::Tasks => drop(spawn_local(workers.run())),
-        Placement::Threads => {
-            let StorageWorkers { snapshots, syncer } = workers;
-            spawn_thread("steadfast-snap", move || snapshots.run())?;
-            spawn_thread("steadfast-sync", move || syncer.run())?;
-        }
-    }
-    match placement {
-        Placement::Tasks => {
-            drop(spawn_local(writer.run()));
-            drop(spawn_local(drive()));
-        }
-        Placement::Threads if is_single_node => {
-            offload_syncs()?;
-            drop(spawn_local(writer.run()));
-            drop(spawn_local(drive()));
-        }
-        Placement::Threads => {
+    let runtime = if let Placement::Threads(runtime) = placement {
+        spawn_thread("steadfast-snap", move || snapshots.run())?;
+        spawn_thread("steadfast-sync", move || syncer.run())?;
+        // The thread that syncs each write also writes it. Other modes would only pay for the hand-off.
+        if config.appendfsync == Fsync::Always
+            && !config.persistence.is_off()
+            && std::env::var_os("INLINE").is_none()
+        {
             spawn_thread("steadfast-log", move || writer.run())?;
-            spawn_thread("steadfast-raft", drive)?;
+        } else {
+            offload_syncs()?;
+            spawn_local(writer.run());
         }
-    }
-    Ok(())
+        Some(runtime)
+    } else {
+        spawn_local(StorageWorkers { snapshots, syncer }.run());
+        spawn_local(writer.run());
+        None
+    };
+    // Without peers, the driver has nothing to do during a long command, and is cheaper as a local task.
+    let Some(runtime) = runtime.filter(|_| !config.members.is_empty()) else {
+        spawn_local(driver);
+        return Ok(());
+    };
+    runtime.spawn_driver(driver)
 }

@@ -62,7 +62,7 @@ impl Driver {
 
     /// Shuts down before Raft has started.
     pub(super) async fn stop_early(
-        &self,
+        &mut self,
         events: &mpsc::Sender<DriverEvent>,
     ) -> Result<(), FatalError> {
         drop(self.log.send(LogRequest::Close).await);

@@ -58,7 +58,7 @@ use crate::membership::bootstrap::BootstrapRecord;
 use crate::membership::{Member, MemberList};
 use crate::node::io::{Input, Output};
 use crate::node::{InitialState, Node, NodeConfig, NodeError};
-use crate::ports::{Clock, Listener, LocalBoxFuture, Net};
+use crate::ports::{BoxFuture, Clock, Listener, Net};
 use crate::secret::{ClusterSecret, SecureRng};
 use crate::storage::{
     CHUNKS_MAX, EntryBatches, LogConfig, LogEvent, LogRequest, NodeMeta, RejoinState,
@@ -111,7 +111,7 @@ pub struct ReplicationConfig {
     pub shard: String,
 }
 
-/// The Raft driver. It must run inside a `LocalSet`.
+/// The Raft driver. It needs a current-thread runtime.
 pub struct Driver {
     config: ReplicationConfig,
     meta: NodeMeta,
@@ -179,7 +179,7 @@ impl Driver {
         mut requests: mpsc::Receiver<DriverRequest>,
         event_sender: mpsc::Sender<DriverEvent>,
         status: Arc<Status>,
-    ) -> LocalBoxFuture<'static, ()> {
+    ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let fatal = event_sender.clone();
             if let Err(error) =

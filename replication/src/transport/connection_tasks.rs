@@ -1,33 +1,40 @@
 //! Limits the connections of a listener that anyone can reach. Rejecting new connections at the
 //! limit would let idle ones keep everyone out, so an old connection is closed instead.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
+
+use crate::ports::Task;
 
 /// A connection stays open for at least this time multiplied by the limit. A flood then leaves time
 /// for a handshake, and a full accept queue is still emptied within half a second.
 const LIFETIME_PER_SLOT: Duration = Duration::from_micros(400);
 
 /// While this flag is set, a connection is not closed in favor of a new one.
-pub type KeepOpen = Rc<Cell<bool>>;
+#[derive(Clone, Default)]
+pub struct KeepOpen(Arc<AtomicBool>);
+
+impl KeepOpen {
+    /// Sets or clears the flag.
+    pub fn set(&self, value: bool) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
 
 struct ConnectionTask {
     ip: IpAddr,
     accepted_at: Instant,
     keep_open: KeepOpen,
-    handle: JoinHandle<()>,
-}
-
-impl Drop for ConnectionTask {
-    fn drop(&mut self) {
-        self.handle.abort();
-    }
+    handle: Task,
 }
 
 /// The tasks that serve a listener's connections. Dropping the set closes the connections.
@@ -43,29 +50,26 @@ impl ConnectionTasks {
         Self { limit, tasks: Vec::new() }
     }
 
-    /// Serves a connection from `ip` in a local task. At the limit, first waits until another
+    /// Serves a connection from `ip` in the task that `serve` spawns. At the limit, first waits until another
     /// connection has ended or can be closed.
-    pub async fn spawn<F>(&mut self, ip: IpAddr, serve: impl FnOnce(KeepOpen) -> F)
-    where
-        F: Future<Output = ()> + 'static,
-    {
+    pub async fn spawn(&mut self, ip: IpAddr, serve: impl FnOnce(KeepOpen) -> Task) {
         let lifetime = LIFETIME_PER_SLOT * self.limit as u32;
         loop {
-            self.tasks.retain(|task| !task.handle.is_finished());
+            self.tasks.retain(|task| !task.handle.0.is_finished());
             if self.tasks.len() < self.limit {
                 break;
             }
             let now = Instant::now();
             match self.next_to_close() {
                 Some(task) if task.accepted_at + lifetime <= now => {
-                    task.handle.abort();
-                    let _ = (&mut task.handle).await; // the socket stays open until the task ends
+                    task.handle.0.abort();
+                    let _ = (&mut task.handle.0).await; // the socket stays open until the task ends
                 }
                 task => sleep_until(task.map_or(now, |task| task.accepted_at) + lifetime).await,
             }
         }
         let keep_open = KeepOpen::default();
-        let handle = spawn_local(serve(Rc::clone(&keep_open)));
+        let handle = serve(keep_open.clone());
         self.tasks.push(ConnectionTask { ip, accepted_at: Instant::now(), keep_open, handle });
     }
 

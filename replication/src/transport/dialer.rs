@@ -8,19 +8,20 @@
 //! long one delays recovery after a partition. One attempt therefore gets a long timeout, and short
 //! attempts run beside it.
 
-use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use atomic_refcell::AtomicRefCell;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::frame::with_timeout;
 use super::{LogLimit, auth};
-use crate::ports::{Net, Stream};
+use crate::ports::{Net, Stream, Task};
 
 /// The timeout of a short attempt, and the interval between two of them.
 pub(super) const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,19 +40,19 @@ pub struct Authenticated {
 #[derive(Default)]
 struct Addresses {
     /// The addresses from the last successful lookup. The one that last worked comes first.
-    known: RefCell<Vec<SocketAddr>>,
+    known: AtomicRefCell<Vec<SocketAddr>>,
     lookup_ended: Notify,
     /// Whether any lookup has succeeded or failed.
-    has_result: Cell<bool>,
-    warnings: RefCell<LogLimit>,
+    has_result: AtomicBool,
+    warnings: AtomicRefCell<LogLimit>,
 }
 
 impl Addresses {
     /// Replaces the addresses, and keeps the order of those that were known.
     fn replace(&self, mut found: Vec<SocketAddr>) {
-        let old = self.known.take();
+        let mut old = self.known.borrow_mut();
         found.sort_by_key(|address| old.iter().position(|it| it == address).unwrap_or(usize::MAX));
-        self.known.replace(found);
+        *old = found;
     }
 
     /// Moves the first address to the end, so that the next long attempt uses another one.
@@ -69,33 +70,32 @@ impl Addresses {
 
 /// Connects to one node, and remembers its addresses.
 pub struct Dialer {
-    net: Rc<dyn Net>,
+    net: Arc<dyn Net>,
     host: String,
     port: u16,
-    addresses: Rc<Addresses>,
+    addresses: Arc<Addresses>,
     /// Holds at most one task, because a real lookup occupies a thread until it ends.
-    lookup: RefCell<JoinSet<()>>,
+    lookup: AtomicRefCell<Option<Task>>,
 }
 
 impl Dialer {
     /// Creates a dialer for `port` on `host`, which is a name or an IP address.
-    pub fn new(net: Rc<dyn Net>, host: String, port: u16) -> Self {
-        Self { net, host, port, addresses: Rc::default(), lookup: RefCell::default() }
+    pub fn new(net: Arc<dyn Net>, host: String, port: u16) -> Self {
+        Self { net, host, port, addresses: Arc::default(), lookup: AtomicRefCell::default() }
     }
 
     /// Returns whether the first lookup of the name has yet to end.
     pub(super) fn is_resolving(&self) -> bool {
-        !self.addresses.has_result.get()
+        !self.addresses.has_result.load(Relaxed)
     }
 
-    /// Returns the stream of the first attempt that connects and passes `authenticate`. Must be
-    /// called inside a `LocalSet`.
+    /// Returns the stream of the first attempt that connects and passes `authenticate`.
     ///
     /// # Errors
     /// The long attempt has failed.
-    pub async fn open(
+    pub async fn open<F: Future<Output = io::Result<Box<dyn Stream>>>>(
         &self,
-        authenticate: impl AsyncFn(&mut Box<dyn Stream>) -> io::Result<()>,
+        authenticate: impl Fn(Box<dyn Stream>) -> F,
     ) -> io::Result<Authenticated> {
         let attempt = |number| self.attempt(number, &authenticate);
         let short_attempts = async {
@@ -119,18 +119,18 @@ impl Dialer {
 
     /// Authenticates the first address that accepts a connection. Each `number` starts with another
     /// address, so that a silent address does not hide the rest.
-    async fn attempt(
+    async fn attempt<F: Future<Output = io::Result<Box<dyn Stream>>>>(
         &self,
         number: usize,
-        authenticate: &impl AsyncFn(&mut Box<dyn Stream>) -> io::Result<()>,
+        authenticate: &impl Fn(Box<dyn Stream>) -> F,
     ) -> io::Result<Authenticated> {
         let addresses = self.look_up().await;
         let mut last_error = io::Error::other("the host name has no known address");
         for address in addresses.iter().cycle().skip(number).take(addresses.len()) {
             let started = Instant::now();
             match self.net.connect(&self.host, *address).await {
-                Ok(mut stream) => {
-                    authenticate(&mut stream).await?;
+                Ok(stream) => {
+                    let stream = authenticate(stream).await?;
                     self.addresses.prefer(*address);
                     return Ok(Authenticated { stream, took: started.elapsed() });
                 }
@@ -157,12 +157,12 @@ impl Dialer {
     /// Returns false if a lookup is already running.
     fn begin_lookup(&self) -> bool {
         let mut lookup = self.lookup.borrow_mut();
-        if lookup.try_join_next().is_none() && !lookup.is_empty() {
+        if lookup.as_ref().is_some_and(|it| !it.0.is_finished()) {
             return false;
         }
-        let (net, addresses) = (Rc::clone(&self.net), Rc::clone(&self.addresses));
+        let (net, addresses) = (Arc::clone(&self.net), Arc::clone(&self.addresses));
         let (host, port) = (self.host.clone(), self.port);
-        lookup.spawn_local(async move {
+        *lookup = Some(self.net.spawn(Box::pin(async move {
             match net.resolve(&host, port).await {
                 Ok(found) => addresses.replace(found),
                 Err(error) => {
@@ -175,9 +175,9 @@ impl Dialer {
                     }
                 }
             }
-            addresses.has_result.set(true);
+            addresses.has_result.store(true, Relaxed);
             addresses.lookup_ended.notify_waiters();
-        });
+        })));
         true
     }
 }

@@ -1,9 +1,9 @@
 //! The bounded send queue of a peer. It has three lanes, and it updates a frame's timestamps when the
 //! frame is sent.
 
-use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use prost::Message as _;
@@ -67,7 +67,7 @@ impl QueuedFrame {
 
 struct LaneSender {
     frames: mpsc::Sender<QueuedFrame>,
-    queued_bytes: Rc<Cell<usize>>,
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 /// The receiving side of a peer's queue.
@@ -77,19 +77,19 @@ pub(super) struct PeerQueueReceiver {
     ops: LaneReceiver,
     clock: Arc<dyn Clock>,
     /// The clock reading in the peer's last pong on the current stream, in microseconds.
-    pub(super) echo_us: Rc<Cell<u64>>,
+    pub(super) echo_us: Arc<AtomicU64>,
 }
 
 struct LaneReceiver {
     frames: mpsc::Receiver<QueuedFrame>,
-    queued_bytes: Rc<Cell<usize>>,
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 impl PeerQueue {
     pub(super) fn new(clock: Arc<dyn Clock>) -> (Self, PeerQueueReceiver) {
         let ((raft, raft_end), (ops, ops_end)) = (LaneSender::open(), LaneSender::open());
         let (reports, reports_end) = LaneSender::open();
-        let echo_us = Rc::default();
+        let echo_us = Arc::default();
         let receiver = PeerQueueReceiver {
             reports: reports_end,
             raft: raft_end,
@@ -101,7 +101,7 @@ impl PeerQueue {
     }
 
     pub(super) fn has_ops(&self) -> bool {
-        self.ops.queued_bytes.get() > 0
+        self.ops.queued_bytes.load(Relaxed) > 0
     }
 
     pub(super) fn push(&self, frame: &PeerFrame) {
@@ -117,15 +117,15 @@ impl PeerQueue {
 impl LaneSender {
     fn open() -> (Self, LaneReceiver) {
         let (sender, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
-        let queued_bytes = Rc::new(Cell::new(0));
-        let end = LaneReceiver { frames, queued_bytes: Rc::clone(&queued_bytes) };
+        let queued_bytes = Arc::new(AtomicUsize::new(0));
+        let end = LaneReceiver { frames, queued_bytes: Arc::clone(&queued_bytes) };
         (Self { frames: sender, queued_bytes }, end)
     }
 
     fn push(&self, frame: QueuedFrame) {
-        let bytes = self.queued_bytes.get() + frame.bytes.len();
+        let bytes = self.queued_bytes.load(Relaxed) + frame.bytes.len();
         if bytes <= QUEUE_BYTES_MAX && self.frames.try_send(frame).is_ok() {
-            self.queued_bytes.set(bytes);
+            self.queued_bytes.store(bytes, Relaxed);
         }
     }
 }
@@ -138,14 +138,14 @@ impl PeerQueueReceiver {
             frame = self.raft.next() => frame,
             frame = self.ops.next() => frame,
         };
-        frame.map(|frame| frame.finalize(&*self.clock, self.echo_us.get()))
+        frame.map(|frame| frame.finalize(&*self.clock, self.echo_us.load(Relaxed)))
     }
 
     pub(super) fn try_next(&mut self) -> Option<Vec<u8>> {
         let frame = [&mut self.reports, &mut self.raft, &mut self.ops]
             .into_iter()
             .find_map(LaneReceiver::try_next);
-        frame.map(|frame| frame.finalize(&*self.clock, self.echo_us.get()))
+        frame.map(|frame| frame.finalize(&*self.clock, self.echo_us.load(Relaxed)))
     }
 }
 
@@ -163,17 +163,15 @@ impl LaneReceiver {
 
     fn record_dequeue(&self, frame: Option<QueuedFrame>) -> Option<QueuedFrame> {
         let bytes = frame.as_ref().map_or(0, |frame| frame.bytes.len());
-        let queued = self.queued_bytes.get();
+        let queued = self.queued_bytes.load(Relaxed);
         assert!((bytes..=QUEUE_BYTES_MAX).contains(&queued), "the sender has counted each frame");
-        self.queued_bytes.set(queued - bytes);
+        self.queued_bytes.store(queued - bytes, Relaxed);
         frame
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
-
     use bytes::Bytes;
 
     use super::*;
@@ -191,7 +189,7 @@ mod tests {
 
     impl Clock for ManualClock {
         fn monotonic(&self) -> Duration {
-            Duration::from_millis(self.now_ms.load(Ordering::Relaxed))
+            Duration::from_millis(self.now_ms.load(Relaxed))
         }
 
         fn wall_us(&self) -> u64 {
@@ -238,7 +236,7 @@ mod tests {
         let untimed = frame(true, b"b");
         queue.push(&old);
         queue.push(&untimed);
-        clock.now_ms.fetch_add(817, Ordering::Relaxed);
+        clock.now_ms.fetch_add(817, Relaxed);
         queue.push(&old);
         let mut next = || {
             let bytes = receiver.try_next().expect("three frames are queued");
@@ -247,6 +245,6 @@ mod tests {
         assert_eq!(next(), PeerFrame { log_time_ms: 7_817, wall_ms: 9_817, ..old.clone() });
         assert_eq!(next(), untimed);
         assert_eq!(next(), old, "the frame spent no time in the queue");
-        assert_eq!(queue.raft.queued_bytes.get(), 0);
+        assert_eq!(queue.raft.queued_bytes.load(Relaxed), 0);
     }
 }

@@ -22,7 +22,9 @@ use steadfast_replication::driver::{self, OpenError, ReplicationConfig};
 use steadfast_replication::membership::{Member, Membership};
 use steadfast_replication::node::io::{Input, Output};
 use steadfast_replication::node::{InitialState, Node, NodeConfig};
-use steadfast_replication::ports::{Accepted, Clock, Listener, LocalBoxFuture, Net, Stream};
+use steadfast_replication::ports::{
+    Accepted, BoxFuture, Clock, Listener, LocalBoxFuture, Net, Stream, Task,
+};
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::storage::memory::MemoryDisk;
 use steadfast_replication::storage::{CopyPolicy, DamagePolicy, Fsync, LogConfig, StateChunk};
@@ -281,7 +283,7 @@ impl AsyncWrite for MemoryStream {
 struct MemoryListener(mpsc::UnboundedReceiver<MemoryStream>);
 
 impl Listener for MemoryListener {
-    fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>> {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Accepted>> {
         Box::pin(async move {
             let stream = self.0.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
             Ok((Box::new(stream) as _, SocketAddr::from(([127, 0, 0, 1], 1))))
@@ -290,11 +292,15 @@ impl Listener for MemoryListener {
 }
 
 impl Net for MemoryNet {
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> Task {
+        Task(spawn_local(task))
+    }
+
     fn resolve<'a>(
         &'a self,
         _host: &'a str,
         port: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
             let NameServer { delay, hosts } = self.state().name_server.clone();
             if !delay.is_zero() {
@@ -307,7 +313,7 @@ impl Net for MemoryNet {
         })
     }
 
-    fn bind(&self, address: SocketAddr) -> LocalBoxFuture<'_, io::Result<Box<dyn Listener>>> {
+    fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let port = address.port();
             let (sender, listener) = mpsc::unbounded_channel();
@@ -324,7 +330,7 @@ impl Net for MemoryNet {
         &'a self,
         _host: &'a str,
         address: SocketAddr,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
+    ) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
             let port = address.port();
             let to = u64::from(port);

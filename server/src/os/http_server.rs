@@ -12,6 +12,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use steadfast_console::{Browser, Stream};
+use steadfast_replication::ports::Task;
 use steadfast_replication::transport::{ConnectionTasks, KeepOpen};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -50,9 +51,11 @@ async fn accept(server: Rc<HttpServer>, listener: TcpListener) {
         match net::accept(&listener).await {
             Ok((stream, address)) => {
                 let shared = Rc::clone(&server);
-                let serve = |keep_open| async move {
-                    // Ignore errors. They mean that the client disconnected or sent invalid data.
-                    let _ = timeout(CONNECTION_TIMEOUT, shared.serve(stream, &keep_open)).await;
+                let serve = |keep_open| {
+                    Task(spawn_local(async move {
+                        // Ignore errors. They mean that the client disconnected or sent invalid data.
+                        let _ = timeout(CONNECTION_TIMEOUT, shared.serve(stream, &keep_open)).await;
+                    }))
                 };
                 server.connections.lock().await.spawn(address.ip(), serve).await;
             }

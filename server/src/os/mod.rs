@@ -1,7 +1,7 @@
 //! Operating system integration: the real implementations of the disk, network and clock ports,
 //! plus process management. The simulator uses none of this.
 //!
-//! `disk` implements the data directory, and `null_disk` replaces it on a node without persistence.
+//! `runtime` runs the main thread. `disk` implements the data directory, and `null_disk` replaces it on a node without persistence.
 //! `clients` and `net` implement the sockets, `direct` serves them during a long script, and `tls`
 //! manages the certificates. `apply_record` stores which request is being applied. `watchdog`
 //! logs slow entries and lets SIGTERM terminate a stuck process.
@@ -37,6 +37,7 @@ mod redis_files;
 mod request_marks;
 #[cfg(target_os = "linux")]
 mod running_redis;
+mod runtime;
 mod service;
 mod shared_limit;
 mod spill;
@@ -68,6 +69,7 @@ pub use redis_files::{OpenFiles, spawn_feed};
 pub(crate) use request_marks::mark_unusual_requests;
 #[cfg(target_os = "linux")]
 pub(crate) use running_redis::is_used_by_redis;
+pub use runtime::NodeRuntime;
 pub(crate) use service::reap_orphans;
 pub(crate) use service::restart_process;
 pub use service::{daemonize, notify_parent};

@@ -1,5 +1,5 @@
-//! Keeps syncs from blocking the event loop of a single node, whose log writer shares the event
-//! loop's thread. Another thread makes the system call, and the caller yields to the other tasks.
+//! Keeps syncs from blocking the event loop if the log writer shares its thread, as it does
+//! unless every write is synced. Another thread makes the system call, and the caller yields to the other tasks.
 
 use std::cell::OnceCell;
 use std::io;

@@ -79,9 +79,11 @@ pub async fn stop_signal(dir: PathBuf, is_durable: bool, record: &'static ApplyR
     let (Ok(mut signals), Ok(watched)) = (StopSignals::listen(), StopSignals::listen()) else {
         return std::future::pending().await;
     };
-    if let Err(error) =
-        super::spawn_thread("steadfast-watch", move || watch(watched, dir, is_durable, record))
-    {
+    if let Err(error) = super::thread::spawn_with(
+        "steadfast-watch",
+        tokio::runtime::Builder::enable_all,
+        move || watch(watched, dir, is_durable, record),
+    ) {
         tracing::warn!("{error} The node runs without reporting slow log entries.");
     }
     signals.receive().await;

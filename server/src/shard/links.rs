@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::shard::{Layout, Shard};
-use steadfast_replication::ports::{Listener, Net, Stream, bind_first};
+use steadfast_replication::ports::{Listener, Net, Stream, Task, bind_first};
 use steadfast_replication::transport::shard::ShardAuth;
 use steadfast_replication::transport::{ConnectionTasks, Dialer, KeepOpen, LogLimit, frame};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader, DuplexStream};
@@ -76,7 +77,7 @@ pub(crate) enum RequestError {
 
 /// The links of this node, shared by their tasks and the event loop.
 pub(crate) struct Links {
-    net: Rc<dyn Net>,
+    net: Arc<dyn Net>,
     auth: ShardAuth,
     dialers: RefCell<BTreeMap<Target, Rc<Dialer>>>,
     directory: RefCell<Directory>,
@@ -317,8 +318,11 @@ impl Links {
             };
             let (links, receiver) = (Rc::clone(&self), receiver.clone());
             // The dialer logs the errors, because it knows which node it wanted to reach.
-            let serve =
-                async move |keep_open| drop(links.accept(stream, keep_open, receiver).await);
+            let serve = move |keep_open| {
+                Task(tokio::task::spawn_local(async move {
+                    drop(links.accept(stream, keep_open, receiver).await);
+                }))
+            };
             tasks.spawn(peer.ip(), serve).await;
         }
     }
@@ -393,9 +397,11 @@ impl Links {
                 Hello { from, to: directory.group_of(shard), node: node.unwrap_or_default() };
             (id, directory.id_of(shard), hello)
         };
-        let new = || Rc::new(Dialer::new(Rc::clone(&self.net), host.clone(), port));
+        let new = || Rc::new(Dialer::new(Arc::clone(&self.net), host.clone(), port));
         let dialer = Rc::clone(self.dialers.borrow_mut().entry(target.clone()).or_insert_with(new));
-        let opened = dialer.open(async |stream| self.auth.dial(stream, from, to).await);
+        let opened = dialer.open(|mut stream| async move {
+            self.auth.dial(&mut stream, from, to).await.map(|()| stream)
+        });
         let mut stream = Box::pin(opened).await?.stream;
         connection::write(&mut stream, Some(Body::Hello(hello))).await?;
         match within(CONNECT_TIMEOUT, connection::read(&mut stream, &self.input)).await? {

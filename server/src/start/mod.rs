@@ -23,8 +23,8 @@ use steadfast_replication::driver::OpenError;
 use steadfast_replication::node::NodeError;
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::check_directory_format;
-use tokio::runtime::{Builder, LocalOptions};
-use tokio::task::LocalSet;
+use tokio::runtime::Builder;
+use tokio::task::{LocalSet, spawn_local};
 
 pub use first_start::MARKER_FILE;
 
@@ -38,11 +38,11 @@ use crate::http::{self, HttpRequests};
 use crate::import::InitialImport;
 use crate::lifecycle::FatalError;
 use crate::os::{
-    ClientNet, Credentials, FileDisk, NullDisk, PeerNet, PidFile, SpillingAllocator, SystemClock,
-    SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, drop_root, listen_tcp,
-    logging, mark_unusual_requests, notify_parent, open_apply_record, prepare_as_root, random_seed,
-    reap_orphans, restart_process, set_process_title, set_up_allocator, spawn_http_server,
-    stop_signal,
+    ClientNet, Credentials, FileDisk, NodeRuntime, NullDisk, PeerNet, PidFile, SpillingAllocator,
+    SystemClock, SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, drop_root,
+    listen_tcp, logging, mark_unusual_requests, notify_parent, open_apply_record, prepare_as_root,
+    random_seed, reap_orphans, restart_process, set_process_title, set_up_allocator,
+    spawn_http_server, stop_signal,
 };
 use crate::private_files::make_directory_private;
 use crate::replica::rdb_save::RdbDirectory;
@@ -214,11 +214,7 @@ fn run_on(
     };
     let http_requests = start_http_server(&config, &credentials)?;
     let _pid_file = PidFile::write(&config.pidfile);
-    let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
-    let runtime = runtime.map_err(StartError::System)?;
-    if std::process::id() == 1 {
-        runtime.spawn_local(reap_orphans());
-    }
+    let runtime = NodeRuntime::new().map_err(StartError::System)?;
     let seed = random_seed();
     let dir = Path::new(&config.dir);
     let (record, identity) = open_apply_record((!config.persistence.is_off()).then_some(dir));
@@ -233,12 +229,18 @@ fn run_on(
         process: Rc::new(SystemProcess::new(credentials, file_report)),
         seed,
         observer: Rc::new(ApplyTracker::new(record, identity, dir.into())),
-        placement: Placement::Threads,
+        placement: Placement::Threads(runtime.clone()),
         initial_import,
         rdb_directory: Some(rdb_directory),
         http_requests,
     };
-    Ok(runtime.block_on(run(config, dependencies, stop))?)
+    let node = async {
+        if std::process::id() == 1 {
+            spawn_local(reap_orphans());
+        }
+        run(config, dependencies, stop).await
+    };
+    Ok(runtime.block_on(node).map_err(StartError::System)??)
 }
 
 /// Starts the HTTP server on a thread of its own, if a metrics port is configured.

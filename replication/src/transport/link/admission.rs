@@ -1,10 +1,10 @@
 //! Lets a peer proceed to the handshake only after it has proven that it knows the cluster secret.
 //! During bootstrap, also compares the nodes' `--cluster` lists.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use atomic_refcell::AtomicRefCell;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -22,16 +22,16 @@ pub struct Admission {
     /// The `--cluster` list.
     members: Vec<Member>,
     joins: bool,
-    secret: RefCell<ClusterSecret>,
+    secret: AtomicRefCell<ClusterSecret>,
     /// Whether the secret was configured rather than generated. A configured secret is never sent
     /// to a peer.
     is_configured: bool,
     random: SecureRng,
     /// The listed peers that have responded at their addresses.
-    reached: RefCell<BTreeSet<u64>>,
+    reached: AtomicRefCell<BTreeSet<u64>>,
     /// For each peer, the hash of the generated secret that the peer offered the last time this
     /// node dialled it.
-    offers: RefCell<BTreeMap<u64, Vec<u8>>>,
+    offers: AtomicRefCell<BTreeMap<u64, Vec<u8>>>,
 }
 
 impl Admission {
@@ -45,8 +45,8 @@ impl Admission {
         random: SecureRng,
     ) -> Self {
         let is_configured = !configured.is_empty();
-        let secret = RefCell::new(if is_configured { configured } else { stored }.clone());
-        let (reached, offers) = (RefCell::default(), RefCell::default());
+        let secret = AtomicRefCell::new(if is_configured { configured } else { stored }.clone());
+        let (reached, offers) = (AtomicRefCell::default(), AtomicRefCell::default());
         Self { members, joins, secret, is_configured, random, reached, offers }
     }
 

@@ -1,28 +1,30 @@
 //! Peer links. There is one task for each dialled peer and one for each accepted stream.
+//!
+//! The tasks can move to another thread, but only one runs at a time (see `Net::spawn`).
 
 mod admission;
 mod snapshot;
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use atomic_refcell::AtomicRefCell;
 use bytes::Bytes;
 use prost::Message as _;
 use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, ReadHalf};
 use tokio::sync::{Notify, mpsc};
-use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 pub use admission::Admission;
 
-use snapshot::{OutgoingSnapshots, RetryState, SnapshotReceiver};
+use snapshot::{RetryState, SnapshotReceiver};
 
 use super::dialer::{ATTEMPT_INTERVAL, Authenticated, Dialer};
 use super::frame::{
@@ -36,7 +38,7 @@ use super::{ConnectionTasks, KeepOpen, LogLimit};
 use crate::membership::bootstrap::{PeerClaim, PeerStatus};
 use crate::membership::{Member, MemberList};
 use crate::node::io::Input;
-use crate::ports::{Clock, Listener, Net, Stream};
+use crate::ports::{Clock, Listener, Net, Stream, Task};
 use crate::secret::ClusterSecret;
 use crate::storage::IncomingSnapshot;
 use crate::wire::PeerFrame;
@@ -127,24 +129,24 @@ pub enum PeerEvent {
 
 /// State shared by all link tasks of a node.
 struct LinkContext {
-    net: Rc<dyn Net>,
-    identity: RefCell<NodeIdentity>,
+    net: Arc<dyn Net>,
+    identity: AtomicRefCell<NodeIdentity>,
     admission: Admission,
     /// Notified when a peer connects to this node, so that the link to that peer skips its
     /// reconnect backoff.
-    redial: RefCell<BTreeMap<u64, Rc<Notify>>>,
+    redial: AtomicRefCell<BTreeMap<u64, Arc<Notify>>>,
     /// Each peer's storage id and highest known incarnation.
-    incarnations: RefCell<BTreeMap<u64, (u128, u64)>>,
+    incarnations: AtomicRefCell<BTreeMap<u64, (u128, u64)>>,
     /// The number of each peer's newest message stream. Data on older streams is discarded.
-    newest_streams: RefCell<BTreeMap<u64, u64>>,
+    newest_streams: AtomicRefCell<BTreeMap<u64, u64>>,
     /// The state of the incoming snapshot transfer.
-    incoming_snapshot: RefCell<SnapshotReceiver>,
+    incoming_snapshot: AtomicRefCell<SnapshotReceiver>,
     /// Peers to which a snapshot transfer has failed.
-    snapshot_retries: RefCell<BTreeMap<u64, RetryState>>,
+    snapshot_retries: AtomicRefCell<BTreeMap<u64, RetryState>>,
     events: mpsc::Sender<PeerEvent>,
-    warnings: RefCell<LogLimit>,
+    warnings: AtomicRefCell<LogLimit>,
     /// A separate limit, so that unauthenticated dialers cannot suppress warnings about members.
-    dialer_warnings: RefCell<LogLimit>,
+    dialer_warnings: AtomicRefCell<LogLimit>,
     clock: Arc<dyn Clock>,
 }
 
@@ -157,28 +159,21 @@ struct PeerDialer {
 /// The outgoing link to one peer. Dropping it stops its task.
 struct PeerLink {
     queue: PeerQueue,
-    dialer: Rc<PeerDialer>,
-    dial_task: JoinHandle<()>,
-}
-
-impl Drop for PeerLink {
-    fn drop(&mut self) {
-        self.dial_task.abort();
-    }
+    dialer: Arc<PeerDialer>,
+    _dial_task: Task,
 }
 
 /// All links of one node.
 pub struct Links {
-    shared: Rc<LinkContext>,
+    shared: Arc<LinkContext>,
     peers: BTreeMap<u64, PeerLink>,
-    accept_task: Option<JoinHandle<()>>,
-    /// Outgoing snapshot transfers.
-    transfers: RefCell<OutgoingSnapshots>,
+    _accept_task: Option<Task>,
+    /// The latest snapshot transfer to each peer.
+    transfers: AtomicRefCell<BTreeMap<u64, Task>>,
 }
 
 impl Links {
-    /// Starts accepting peers on `listener`. Must be called inside a `LocalSet`. `clock` must be
-    /// the clock that drives log time.
+    /// Starts accepting peers on `listener`. `clock` must be the clock that drives log time.
     pub fn start(
         net: Box<dyn Net>,
         clock: Arc<dyn Clock>,
@@ -187,23 +182,28 @@ impl Links {
         listener: Option<Box<dyn Listener>>,
         events: mpsc::Sender<PeerEvent>,
     ) -> Self {
-        let shared = Rc::new(LinkContext {
+        let shared = Arc::new(LinkContext {
             net: net.into(),
-            identity: RefCell::new(identity),
+            identity: AtomicRefCell::new(identity),
             admission,
-            redial: RefCell::default(),
-            incarnations: RefCell::default(),
-            newest_streams: RefCell::default(),
-            incoming_snapshot: RefCell::default(),
-            snapshot_retries: RefCell::default(),
+            redial: AtomicRefCell::default(),
+            incarnations: AtomicRefCell::default(),
+            newest_streams: AtomicRefCell::default(),
+            incoming_snapshot: AtomicRefCell::default(),
+            snapshot_retries: AtomicRefCell::default(),
             events,
-            warnings: RefCell::default(),
-            dialer_warnings: RefCell::default(),
+            warnings: AtomicRefCell::default(),
+            dialer_warnings: AtomicRefCell::default(),
             clock,
         });
-        let accept_task =
-            listener.map(|listener| spawn_local(accept(Rc::clone(&shared), listener)));
-        Self { shared, peers: BTreeMap::new(), accept_task, transfers: RefCell::default() }
+        let accept_task = listener
+            .map(|listener| shared.net.spawn(Box::pin(accept(Arc::clone(&shared), listener))));
+        Self {
+            shared,
+            peers: BTreeMap::new(),
+            _accept_task: accept_task,
+            transfers: AtomicRefCell::default(),
+        }
     }
 
     /// Whether the first lookup of a dialled peer's name is still running.
@@ -218,10 +218,10 @@ impl Links {
             let shared = &self.shared;
             self.peers.entry(peer.id).or_insert_with(|| {
                 let (queue, outgoing) = PeerQueue::new(Arc::clone(&shared.clock));
-                let dialer = Dialer::new(Rc::clone(&shared.net), peer.host.clone(), peer.port);
-                let dialer = Rc::new(PeerDialer { peer, dialer });
-                let dial_task = spawn_local(dial(Rc::clone(shared), Rc::clone(&dialer), outgoing));
-                PeerLink { queue, dialer, dial_task }
+                let dialer = Dialer::new(Arc::clone(&shared.net), peer.host.clone(), peer.port);
+                let dialer = Arc::new(PeerDialer { peer, dialer });
+                let dial = Box::pin(dial(Arc::clone(shared), Arc::clone(&dialer), outgoing));
+                PeerLink { queue, dialer, _dial_task: shared.net.spawn(dial) }
             });
         }
     }
@@ -280,19 +280,13 @@ impl Links {
     }
 }
 
-impl Drop for Links {
-    fn drop(&mut self) {
-        self.accept_task.iter().for_each(JoinHandle::abort);
-    }
-}
-
 /// Accepts streams from peers. Aborting this task closes them all.
-async fn accept(shared: Rc<LinkContext>, mut listener: Box<dyn Listener>) {
+async fn accept(shared: Arc<LinkContext>, mut listener: Box<dyn Listener>) {
     let mut streams = ConnectionTasks::new(listener.connections_max());
     loop {
         match listener.accept().await {
             Ok((stream, address)) => {
-                let (shared, ip) = (Rc::clone(&shared), address.ip());
+                let (net, shared, ip) = (&*shared.net, Arc::clone(&shared), address.ip());
                 let serve = move |keep_open| async move {
                     if let Err(error) = receive(&shared, stream, keep_open).await {
                         tracing::debug!("stream from the peer at {address} closed: {error}");
@@ -301,7 +295,7 @@ async fn accept(shared: Rc<LinkContext>, mut listener: Box<dyn Listener>) {
                         }
                     }
                 };
-                streams.spawn(ip, serve).await;
+                streams.spawn(ip, |keep_open| net.spawn(Box::pin(serve(keep_open)))).await;
             }
             Err(error) => {
                 tracing::warn!("failed to accept a peer connection, retrying: {error}");
@@ -405,7 +399,7 @@ async fn read_handshake<S: AsyncRead + Unpin>(
 }
 
 /// Maintains the link to one peer until the driver stops.
-async fn dial(shared: Rc<LinkContext>, dialer: Rc<PeerDialer>, mut outgoing: PeerQueueReceiver) {
+async fn dial(shared: Arc<LinkContext>, dialer: Arc<PeerDialer>, mut outgoing: PeerQueueReceiver) {
     let peer = &dialer.peer;
     let mut backoff = RECONNECT_MIN;
     loop {
@@ -422,7 +416,7 @@ async fn dial(shared: Rc<LinkContext>, dialer: Rc<PeerDialer>, mut outgoing: Pee
                 if shared.emit(PeerEvent::Up { peer: peer.id }).await.is_err() {
                     return;
                 }
-                let error = send_loop(stream, &mut outgoing, wait_max).await;
+                let error = send_loop(&*shared.net, stream, &mut outgoing, wait_max).await;
                 tracing::debug!("link to node {} closed: {error}", peer.id);
                 if shared.emit(PeerEvent::Down { peer: peer.id }).await.is_err() {
                     return;
@@ -466,7 +460,9 @@ async fn connect(
     PeerDialer { peer, dialer }: &PeerDialer,
     purpose: StreamPurpose,
 ) -> io::Result<EstablishedStream<Box<dyn Stream>>> {
-    let opened = dialer.open(async |stream| shared.authenticate_listener(stream, peer).await);
+    let opened = dialer.open(|mut stream| async move {
+        shared.authenticate_listener(&mut stream, peer).await.map(|()| stream)
+    });
     let Authenticated { mut stream, took } = opened.await?;
     let wait_max = response_timeout(took);
     let hello = shared.identity.borrow().hello(peer.id, purpose);
@@ -513,25 +509,26 @@ async fn connect(
 }
 
 /// Sends frames until the link fails, and returns the error.
-async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
+async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    net: &dyn Net,
     stream: S,
     outgoing: &mut PeerQueueReceiver,
     first_pong_timeout: Duration,
 ) -> io::Error {
     let (reader, mut writer) = tokio::io::split(stream);
-    outgoing.echo_us.set(0);
+    outgoing.echo_us.store(0, Relaxed);
     let mut pong_reader =
-        spawn_local(read_pongs(reader, Rc::clone(&outgoing.echo_us), first_pong_timeout));
+        net.spawn(Box::pin(read_pongs(reader, Arc::clone(&outgoing.echo_us), first_pong_timeout)));
     let mut ticker = interval(PING_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut out = Vec::new();
-    let error = loop {
+    loop {
         out.clear();
         tokio::select! {
             biased; // frames last, so that constant traffic cannot hide a silent peer
             _ = ticker.tick() => frame::encode(&mut out, &[]),
             // The peer is gone or silent, so further writes would be lost silently.
-            _ = &mut pong_reader => break io::ErrorKind::UnexpectedEof.into(),
+            _ = &mut pong_reader.0 => break io::ErrorKind::UnexpectedEof.into(),
             first = outgoing.next() => {
                 let Some(first) = first else { break io::ErrorKind::BrokenPipe.into() };
                 frame::encode(&mut out, &first);
@@ -549,27 +546,25 @@ async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + 'static>(
             written = async { writer.write_all(&out).await?; writer.flush().await } => written,
             // A successful write only means that the kernel accepted the bytes. Only pongs prove
             // that the peer is alive.
-            _ = &mut pong_reader => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ = &mut pong_reader.0 => Err(io::ErrorKind::UnexpectedEof.into()),
         };
         if let Err(error) = written {
             break error;
         }
-    };
-    pong_reader.abort();
-    error
+    }
 }
 
 /// Reads pongs and records their clock readings. Returns when the peer disconnects or times out.
 async fn read_pongs<S: AsyncRead + AsyncWrite>(
     mut reader: ReadHalf<S>,
-    echo_us: Rc<Cell<u64>>,
+    echo_us: Arc<AtomicU64>,
     mut wait_max: Duration,
 ) {
     let mut incoming = FrameDecoder::default();
     while let Ok(pong) = incoming.step(&mut reader, FRAME_BYTES_MAX, wait_max).await {
         wait_max = IDLE_TIMEOUT;
         if let Some(reading) = pong.and_then(|pong| pong[..].try_into().ok()) {
-            echo_us.set(u64::from_le_bytes(reading));
+            echo_us.store(u64::from_le_bytes(reading), Relaxed);
         }
     }
 }
@@ -603,8 +598,8 @@ impl LinkContext {
     }
 
     /// Returns the notifier that ends the reconnect backoff for `peer`.
-    fn redial(&self, peer: u64) -> Rc<Notify> {
-        Rc::clone(self.redial.borrow_mut().entry(peer).or_default())
+    fn redial(&self, peer: u64) -> Arc<Notify> {
+        Arc::clone(self.redial.borrow_mut().entry(peer).or_default())
     }
 
     /// Whether the sender of `hello` is still a member.

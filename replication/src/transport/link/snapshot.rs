@@ -10,10 +10,9 @@
 //! only the snapshot from the later term. Otherwise the two streams would keep cancelling each
 //! other.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,7 +21,6 @@ use steadfast_base::canary::{Canary, is_injected};
 use steadfast_base::coverage::{self, Mark};
 use tokio::io::{AsyncWrite, BufReader};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
 use super::{LinkContext, Links, PeerDialer, PeerEvent, RECONNECT_MIN, connect};
@@ -203,13 +201,6 @@ impl PartialSnapshot {
     }
 }
 
-/// Outgoing transfers, at most one per peer.
-#[derive(Default)]
-pub(super) struct OutgoingSnapshots {
-    tasks: JoinSet<()>,
-    newest: BTreeMap<u64, AbortHandle>,
-}
-
 /// Retry state for a peer whose last snapshot transfer failed.
 #[derive(Clone, Copy)]
 pub(super) struct RetryState {
@@ -228,11 +219,9 @@ impl Links {
     pub fn send_snapshot(&self, message: RaftMessage, snapshot: SnapshotStream) -> bool {
         let Some(peer) = self.peers.get(&message.to) else { return false };
         assert!(message.snapshot.is_some(), "the receiver checks the data against this message");
-        let (shared, dialer) = (Rc::clone(&self.shared), Rc::clone(&peer.dialer));
-        let mut transfers = self.transfers.borrow_mut();
-        while transfers.tasks.try_join_next().is_some() {}
+        let (shared, dialer) = (Arc::clone(&self.shared), Arc::clone(&peer.dialer));
         let to = message.to;
-        let task = transfers.tasks.spawn_local(async move {
+        let task = self.shared.net.spawn(Box::pin(async move {
             let sent = transfer(&shared, &dialer, message, snapshot).await;
             let arrived = sent.is_ok();
             match sent {
@@ -241,8 +230,8 @@ impl Links {
             }
             // This fails only if the driver has stopped.
             let _ = shared.emit(PeerEvent::Input(Input::SnapshotSent { to, arrived })).await;
-        });
-        transfers.newest.insert(to, task).iter().for_each(AbortHandle::abort);
+        }));
+        self.transfers.borrow_mut().insert(to, task);
         true
     }
 

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use steadfast_replication::ports::{Accepted, Listener, LocalBoxFuture, Net, Stream};
+use steadfast_replication::ports::{Accepted, BoxFuture, Listener, Net, Stream, Task};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -74,15 +74,19 @@ fn classify_error(error: io::Error) -> io::Error {
 }
 
 impl Net for PeerNet {
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> Task {
+        Task(tokio::spawn(task))
+    }
+
     fn resolve<'a>(
         &'a self,
         host: &'a str,
         port: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(lookup_host((host, port)).await?.collect()) })
     }
 
-    fn bind(&self, address: SocketAddr) -> LocalBoxFuture<'_, io::Result<Box<dyn Listener>>> {
+    fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let listener = net::listen(address, net::BACKLOG)?;
             Ok(Box::new(PeerListener { listener, net: self.clone() }) as _)
@@ -93,7 +97,7 @@ impl Net for PeerNet {
         &'a self,
         host: &'a str,
         address: SocketAddr,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
+    ) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
             let stream = net::connect(address, self.source).await?;
             let Some((_, connector)) = self.tls() else {
@@ -125,7 +129,7 @@ impl Listener for PeerListener {
         listener_connections_max()
     }
 
-    fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>> {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Accepted>> {
         Box::pin(async move {
             let (stream, address) = net::accept(&self.listener).await?;
             let Some((acceptor, _)) = self.net.tls() else {

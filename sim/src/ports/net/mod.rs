@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use steadfast_replication::ports::{Accepted, Listener, LocalBoxFuture, Net, Stream};
+use steadfast_replication::ports::{Accepted, BoxFuture, Listener, Net, Stream, Task};
 use steadfast_server::ports::Listeners;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
@@ -162,11 +162,16 @@ fn poll_once<T>(poll: impl FnOnce(&mut Context<'_>) -> Poll<io::Result<T>>) -> i
 }
 
 impl Net for TurmoilNet {
+    /// A process is paused and killed as one `LocalSet`.
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> Task {
+        Task(tokio::task::spawn_local(task))
+    }
+
     fn resolve<'a>(
         &'a self,
         host: &'a str,
         port: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
             // As in a container, a node finds its own name without a name server.
             if host != format!("n{}", self.environment.node) {
@@ -177,7 +182,7 @@ impl Net for TurmoilNet {
         })
     }
 
-    fn bind(&self, address: SocketAddr) -> LocalBoxFuture<'_, io::Result<Box<dyn Listener>>> {
+    fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let listener = Listeners::bind(self, "", address.port()).await?;
             Ok(Box::new(PeerListener { listener, net: self.clone() }) as _)
@@ -188,7 +193,7 @@ impl Net for TurmoilNet {
         &'a self,
         host: &'a str,
         address: SocketAddr,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn Stream>>> {
+    ) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
             let stream = self.while_alive(TcpStream::connect(address)).await?;
             let is_peer = address.port() == PEER_PORT;
@@ -216,7 +221,7 @@ struct PeerListener {
 }
 
 impl Listener for PeerListener {
-    fn accept(&mut self) -> LocalBoxFuture<'_, io::Result<Accepted>> {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Accepted>> {
         Box::pin(async move {
             let (stream, address) = self.net.accept(&mut self.listener).await?;
             Ok((Box::new(stream) as _, address))
