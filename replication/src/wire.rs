@@ -186,6 +186,10 @@ pub struct RaftMessage {
     /// vote. Without a value, the receiver uses the longest hold.
     #[prost(uint64, optional, tag = "100")]
     pub vote_hold_ms: Option<u64>,
+    /// Not part of `eraftpb`: whether the sender can wait for a new commit index until the next append or
+    /// heartbeat.
+    #[prost(bool, tag = "101")]
+    pub is_passive: bool,
 }
 
 /// One frame from a node to a peer.
@@ -500,6 +504,7 @@ impl RaftMessage {
             commit_term: message.commit_term,
             priority: message.priority,
             vote_hold_ms: None,
+            is_passive: false,
         }
     }
 

@@ -55,6 +55,12 @@ pub enum DriverRequest {
     /// A deadline has passed in log time, so the leader should propose a tick. Other nodes ignore
     /// this.
     Tick,
+    /// Sets whether no client of this node waits for entries, so that the leader need not send it each commit
+    /// index at once. A node starts active.
+    SetPassive(bool),
+    /// The state machine has applied an entry that concerns the clients of all nodes. The leader sends its
+    /// commit index to the passive members too.
+    AnnounceCommit,
     /// Requests each member's match index from the leader. There is no response if there is no
     /// leader or a message is lost, so the caller must retry.
     MatchIndexes {

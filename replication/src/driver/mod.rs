@@ -448,6 +448,8 @@ impl RunningDriver {
                 self.step(Input::Proposal { sequence, op });
             }
             DriverRequest::Read { round } => self.step(Input::Read { round }),
+            DriverRequest::SetPassive(is_passive) => self.step(Input::Passive(is_passive)),
+            DriverRequest::AnnounceCommit => self.step(Input::AnnounceCommit),
             DriverRequest::Tick => self.step(Input::TickRequested),
             DriverRequest::MatchIndexes { query_id } => self.request_match_indexes(query_id),
             DriverRequest::Sync { index } => self.log.submit(LogRequest::Sync { index })?,

@@ -59,6 +59,10 @@ pub enum Input {
     },
     /// Requests an entry that advances log time, because a key is due to expire.
     TickRequested,
+    /// See `DriverRequest::SetPassive`.
+    Passive(bool),
+    /// See `DriverRequest::AnnounceCommit`.
+    AnnounceCommit,
     /// The state machine has applied up to `index`.
     Applied {
         /// The applied index.

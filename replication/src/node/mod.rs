@@ -8,6 +8,7 @@
 //!
 //! * The log: `ready` converts Raft's output to `Output`s, and `writes` waits for the disk.
 //!   `raft_log` is the log as Raft sees it, and `compaction` decides on snapshots.
+//!   `commits` tells the members that wait about a new commit index.
 //! * Proposals: `outbox` resends a proposal, with the same number and bytes, until it is applied.
 //!   On the leader, `proposals` builds the entries, and `dedup` drops gaps and duplicates.
 //!   `liveness` logs which gateways are unreachable, and later that their sessions have expired.
@@ -23,6 +24,7 @@
 //! * Checks: `marks` and `canaries` are used by the simulator.
 
 mod canaries;
+mod commits;
 mod compaction;
 mod config;
 mod consensus;
@@ -69,6 +71,7 @@ pub use config::{InitialState, KnownVoters, NodeConfig, ReplayedEntries};
 pub use consensus::Consensus;
 pub use error::{LostEntries, NodeError, RepeatedDivergence};
 
+use commits::Commits;
 use compaction::Compaction;
 use dedup::GatewaySessions;
 use digest_check::Checkpoints;
@@ -106,6 +109,7 @@ pub struct Node {
     compaction: Compaction,
     /// A snapshot from the leader that Raft has accepted but not yet returned in a ready.
     received: Option<(SnapshotMeta, u64)>,
+    commits: Commits,
     outbox: Outbox,
     proposals: Proposals,
     reads: Reads,
@@ -141,6 +145,7 @@ impl Node {
             writes: Writes::new(&raft, hard_state),
             compaction: Compaction::new(raft.store().bytes() + replayed_bytes),
             received: None,
+            commits: Commits::default(),
             outbox: Outbox::default(),
             proposals: Proposals::new(&raft),
             reads: Reads::new(&raft),
@@ -195,6 +200,8 @@ impl Node {
                 self.outbox.push(sequence, op);
             }
             Input::Read { round } => self.reads.begin_round(round),
+            Input::Passive(is_passive) => self.set_passive(now, is_passive),
+            Input::AnnounceCommit => self.commits.announce(raft),
             Input::TickRequested => proposals.request_tick(),
             Input::Applied { index, applied_sequence, registered } => {
                 raft.on_applied(index);
@@ -316,6 +323,7 @@ impl Node {
         } else {
             message.vote_hold_ms.map(Duration::from_millis)
         };
+        self.commits.record_passive(message.from, message.is_passive);
         let Some(message) = message.into_raft().filter(raft_log::is_well_formed) else { return };
         let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
         let is_from_leader = is_leader_message(&message) && message.term >= self.raft.term();
@@ -394,10 +402,22 @@ impl Node {
             progress.into_iter().for_each(|progress| progress.recent_active = true);
         } else if peer == self.raft.leader_id() {
             self.elections.record_leader_contact(&self.raft, &mut self.peers, peer);
-            // Acknowledges no entry. A heartbeat response would make Raft repeat its append.
-            let (msg_type, from) = (MessageType::MsgAppendResponse, self.raft.id());
-            let term = self.writes.durable_vote().0;
-            self.send(now, Message { msg_type, from, to: peer, term, ..Message::default() });
+            self.show_presence(now);
+        }
+    }
+
+    /// Sends the leader a response that acknowledges no entry. A heartbeat response would make Raft repeat its
+    /// append.
+    fn show_presence(&mut self, now: Duration) {
+        let (msg_type, from) = (MessageType::MsgAppendResponse, self.raft.id());
+        let (to, term) = (self.raft.leader_id(), self.writes.durable_vote().0);
+        self.send(now, Message { msg_type, from, to, term, ..Message::default() });
+    }
+
+    fn set_passive(&mut self, now: Duration, is_passive: bool) {
+        self.commits.is_passive = is_passive;
+        if !is_passive && ![0, self.raft.id()].contains(&self.raft.leader_id()) {
+            self.show_presence(now);
         }
     }
 
@@ -475,16 +495,23 @@ impl Node {
             self.reads.serve_reads(&mut self.raft, now);
         }
         self.proposals.propose(&mut self.raft, &mut self.time, now);
-        while !self.raft.is_stopped() && self.raft.raw().has_ready() {
-            self.ready(now);
-            self.sync_role(now, wall_us);
-        }
+        self.drain_readies(now, wall_us);
+        // Only now is it known which appends have carried the commit index.
+        self.commits.send(&mut self.raft);
+        self.drain_readies(now, wall_us);
         let Self { raft, compaction, repair, .. } = self;
         raft.request_disk_reads();
         if !raft.is_stopped() {
             repair.advance(raft, &self.proposals, compaction.is_taking_snapshot());
             compaction.flush(raft, &self.writes, repair, &self.holds);
             raft.assert_indexes();
+        }
+    }
+
+    fn drain_readies(&mut self, now: Duration, wall_us: u64) {
+        while !self.raft.is_stopped() && self.raft.raw().has_ready() {
+            self.ready(now);
+            self.sync_role(now, wall_us);
         }
     }
 
@@ -548,6 +575,7 @@ fn raft_config(config: &NodeConfig, applied: u64) -> Config {
         max_size_per_msg: if is_injected(Canary::OldTermCounted) { 0 } else { MESSAGE_BYTES_MAX },
         max_inflight_msgs: inflight_max(config.held_bytes),
         max_committed_size_per_ready: config.apply_bytes_max(),
+        skip_bcast_commit: true, // see `commits`
         check_quorum: !is_injected(Canary::NoCheckQuorum),
         pre_vote: !is_injected(Canary::NoPreVote),
         read_only_option: if is_injected(Canary::ReadLease) {

@@ -139,9 +139,11 @@ impl Node {
             self.reads.revoke_lease();
         }
         self.elections.record_sent(&message);
+        self.commits.record_sent(&message);
+        let is_passive = self.commits.is_passive;
         let vote_hold_ms =
             is_leader_message(&message).then(|| self.raft.config().vote_hold().as_millis() as u64);
-        let message = RaftMessage { vote_hold_ms, ..RaftMessage::from_raft(message) };
+        let message = RaftMessage { vote_hold_ms, is_passive, ..RaftMessage::from_raft(message) };
         self.raft.emit(if kind == MessageType::MsgSnapshot {
             Output::SendSnapshot { message }
         } else {

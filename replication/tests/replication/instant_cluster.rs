@@ -163,6 +163,28 @@ fn leadership_is_not_transferred_to_rejoining_node() {
     }
 }
 
+#[test]
+fn only_members_that_wait_learn_the_commit_index_before_the_heartbeat() {
+    let (mut cluster, leader) = InstantCluster::new();
+    let [passive, waiting] = InstantCluster::others(leader);
+    cluster.input(passive, Input::Passive(true));
+    let ends =
+        [None, Some((leader, Input::AnnounceCommit)), Some((passive, Input::Passive(false)))];
+    for end in ends {
+        cluster.input(leader, Input::TickRequested);
+        let commits =
+            |it: &InstantCluster| [passive, waiting].map(|id| it.node(id).raft().commit_index());
+        let committed = cluster.node(leader).raft().commit_index();
+        assert_eq!(commits(&cluster), [committed - 1, committed]);
+        let name = format!("{end:?}");
+        match end {
+            Some((to, input)) => cluster.input(to, input),
+            None => cluster.tick(2),
+        }
+        assert!(commits(&cluster)[0] >= committed, "{name}");
+    }
+}
+
 /// The removal would leave two voters, one of which has lost its log, so the cluster could not
 /// elect a new leader.
 #[test]

@@ -147,6 +147,7 @@ impl EventLoop {
         let (env, clients) = (&self.front.env, &self.front.clients);
         let Stats { counters, activity, acl_log, .. } = &mut self.front.stats;
         let users_digest = self.replica.machine().users().digest();
+        let settings = self.replica.machine().settings().clone();
         let node = NodeParts {
             env,
             lifecycle: &self.front.lifecycle,
@@ -166,6 +167,14 @@ impl EventLoop {
         self.scripts.end_busy(&mut self.front);
         self.access().log_denials(denials);
         self.apply_user_events(&users);
+        // Nodes check logins and answer CONFIG GET without a read index.
+        let machine = self.machine();
+        if machine.users().digest() != users_digest
+            || !users.disconnected.is_empty()
+            || *machine.settings() != settings
+        {
+            self.replica.announce_commit();
+        }
         let (tracking, cx) = self.front.split_tracking(self.replica.machine());
         tracking.broadcast(&cx);
     }

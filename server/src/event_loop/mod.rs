@@ -21,6 +21,7 @@ mod local;
 mod memory;
 mod multi;
 mod pacer;
+mod passive;
 mod reads;
 mod rejection;
 mod request;

@@ -35,6 +35,7 @@ impl EventLoop {
         self.replica.forget_failed_subscriptions(&self.front.env, &self.front.clients);
         if now >= self.connections_checked_at + CONNECTION_CHECK_EVERY {
             self.check_connections(now);
+            self.update_passive();
         }
     }
 

@@ -108,6 +108,7 @@ impl EventLoop {
             self.advance_shutdown(); // it waits for connections to end
         }
         self.clean_up_clients();
+        self.check_passive();
         self.replica.send_control_requests(self.front.env.config());
         self.replica.begin_read_round();
         let departure = batch.departure(&self.batch_facts(has_replies), || self.front.env.now());

@@ -4,7 +4,7 @@
 //! its own clients' writes. It counts those unapplied writes as used memory, so usage stays below
 //! the limit and no write is rejected. Writes that arrive through other nodes may exceed the limit
 //! slightly. Beyond that margin, they also wait for an eviction. The same eviction makes room for large
-//! requests (`room.rs`).
+//! requests (`room.rs`). It frees a little more than is needed, so that most writes need no eviction.
 
 use std::time::Duration;
 
@@ -24,6 +24,10 @@ use crate::stats::Counter;
 const VICTIMS_MAX: usize = 2048;
 /// The bytes after which one eviction ends. A snapshot in progress has to copy them.
 const VICTIM_BYTES_MAX: u64 = 4 << 20;
+/// An eviction frees about this many average keys ahead of need, but at most `1 / AHEAD_DIVISOR` of what
+/// can be evicted.
+const AHEAD_KEYS: u64 = 32;
+const AHEAD_DIVISOR: u64 = 1024;
 /// The backoff after a search that found no evictable key.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Minimum interval between repetitions of an out-of-memory warning.
@@ -61,10 +65,8 @@ impl Evictor {
             replica.machine.start_choosing_victims(replica.log_time(&front.env));
         }
         // A load skips some of the keys that it sends, so nothing may be evicted ahead of it.
-        let small_bytes = match replica.machine.load_phase() {
-            Some(LoadPhase::Running(_)) => 0,
-            _ => replica.proposals.small_bytes() as u64,
-        };
+        let is_loading = matches!(replica.machine.load_phase(), Some(LoadPhase::Running(_)));
+        let small_bytes = if is_loading { 0 } else { replica.proposals.small_bytes() as u64 };
         let large_bytes = replica.memory_of_next_request().stored_bytes
             + replica.proposals.memory_inflight().stored_bytes;
         let machine = &replica.machine;
@@ -89,7 +91,8 @@ impl Evictor {
             return must_wait;
         }
         let (clock, seed) = (replica.log_time(&front.env), replica.read_seed());
-        let bytes = excess.max(shortfall).min(VICTIM_BYTES_MAX);
+        let ahead = if is_loading { 0 } else { Self::bytes_ahead(replica) };
+        let bytes = (excess + ahead).max(shortfall).min(VICTIM_BYTES_MAX);
         let victims = machine.choose_victims(bytes, VICTIMS_MAX, clock, seed);
         if victims.is_empty() {
             coverage::reached(Mark::NothingToEvict);
@@ -99,6 +102,12 @@ impl Evictor {
         coverage::reached(Mark::Evicted);
         self.evict(replica, front, victims);
         must_wait
+    }
+
+    fn bytes_ahead(Replica { machine, .. }: &Replica) -> u64 {
+        let keys: usize = machine.databases_in_use().map(|db| machine.key_count(db)).sum();
+        let key_bytes = machine.used_bytes() / keys.max(1) as u64;
+        (AHEAD_KEYS * key_bytes).min(machine.candidate_bytes() / AHEAD_DIVISOR)
     }
 
     fn evict(&mut self, replica: &mut Replica, front: &Frontend, mut victims: Vec<Victim>) {

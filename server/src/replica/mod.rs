@@ -177,6 +177,21 @@ impl Replica {
         self.raft.send_control_requests(config);
     }
 
+    pub(crate) const fn is_passive(&self) -> bool {
+        self.raft.is_passive
+    }
+
+    pub(crate) fn set_passive(&mut self, is_passive: bool) {
+        if std::mem::replace(&mut self.raft.is_passive, is_passive) != is_passive {
+            self.raft.send(DriverRequest::SetPassive(is_passive));
+        }
+    }
+
+    /// On the leader, makes all members apply the committed entries now.
+    pub(crate) fn announce_commit(&mut self) {
+        self.raft.send(DriverRequest::AnnounceCommit);
+    }
+
     /// Sends the applied index, if no other request has carried it to the driver.
     pub(crate) fn send_applied(&mut self) {
         self.raft.send_applied();

@@ -40,6 +40,8 @@ pub(crate) struct RaftHandle {
     unsent: Vec<(u64, Bytes)>,
     /// Whether the next batch must advance log time, even if it has no proposal.
     needs_tick: bool,
+    /// See `DriverRequest::SetPassive`.
+    pub(super) is_passive: bool,
 }
 
 /// The control requests since the last turn.
@@ -77,6 +79,7 @@ impl RaftHandle {
             is_overloaded: false,
             unsent: Vec::new(),
             needs_tick: false,
+            is_passive: false,
         }
     }
 
