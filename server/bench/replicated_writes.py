@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""Compares durable writes on three Steadfast nodes, three etcd members, and a Redis primary with two replicas.
+"""Compares durable writes on three Steadfast nodes, three etcd members, and Redis and Valkey primaries with two replicas.
 
 The systems alternate. Each round starts three new servers on one core and runs the load on another core. Values have 256 bytes.
 
-Steadfast and etcd acknowledge a write when a majority has synced it. Redis with WAIT 1 acknowledges it when the primary has synced it and
-one replica has received it, so a failover can still lose it. etcd is measured with one and with ten clients per connection, and the
-faster result counts.
+Steadfast and etcd acknowledge a write when a majority has synced it, and so does Valkey with WAITAOF 1 1. Redis with WAIT 1 acknowledges it
+when the primary has synced it and one replica has received it, so a failover can still lose it. etcd is measured with one and with ten
+clients per connection, and the faster result counts.
 
 Prints the median throughput, the CPU time of all three servers per million writes, and the CPU usage of the load generator. Asserts
-nothing about the results. Needs etcd, etcdctl and redis-server."""
+nothing about the results. Needs etcd, etcdctl and redis-server, unless --systems leaves them out."""
 
 import collections
 import json
@@ -28,13 +28,17 @@ def start_steadfast(processes, options):
     return cluster.nodes, cluster.leader().port
 
 
-def start_redis(processes, _options):
+def start_redis(processes, _options, program="redis-server"):
     flags = ["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", 0]
-    primary = RedisServer(processes, flags).start().wait()
-    replicas = [RedisServer(processes, flags).start("--replicaof", "127.0.0.1", primary.port).wait() for _ in range(2)]
+    primary = RedisServer(processes, flags, program).start().wait()
+    replicas = [RedisServer(processes, flags, program).start("--replicaof", "127.0.0.1", primary.port).wait() for _ in range(2)]
     client = Client(primary.port)
     wait_until("both replicas are online", lambda: client.call("INFO", "replication").count("state=online") == 2)
     return [primary, *replicas], primary.port
+
+
+def start_valkey(processes, options):
+    return start_redis(processes, options, options.valkey)
 
 
 def start_etcd(processes, _options):
@@ -68,6 +72,7 @@ SYSTEMS = {
     "steadfast": System(start_steadfast, SET, [], [1]),
     "etcd": System(start_etcd, "", ["--etcd"], [1, 10]),
     "redis with WAIT 1": System(start_redis, f"{SET} ; WAIT 1 0", [], [1]),
+    "valkey with WAITAOF 1 1": System(start_valkey, f"{SET} ; WAITAOF 1 1 0", [], [1]),
 }
 
 
@@ -91,13 +96,15 @@ def describe(rate, cpu):
 
 
 def main():
-    parser = common.argument_parser(__doc__, "steadfast", "load")
+    parser = common.argument_parser(__doc__, "steadfast", "load", "valkey")
+    peers = list(SYSTEMS)[1:]
+    parser.add_argument("--systems", nargs="+", choices=peers, default=peers, help="the peers to measure (default: all)")
     common.add_count(parser, "--rounds", 5, "runs per system")
     common.add_count(parser, "--seconds", 4, "duration of each load")
     options = parser.parse_args()
-    results = collections.defaultdict(list)
+    results, systems = collections.defaultdict(list), {name: SYSTEMS[name] for name in ("steadfast", *options.systems)}
     for number in range(1, options.rounds + 1):
-        for name, system in SYSTEMS.items():
+        for name, system in systems.items():
             with Processes(common.SERVER_CORE) as processes:
                 servers, port = system.start(processes, options)
                 measure(options, system, servers, port, CLIENT_COUNTS[0], 1)  # warm-up
@@ -110,7 +117,7 @@ def main():
                               f"load generator {result['busy']:.0%} busy", flush=True)
     medians = {key: [statistics.median(column) for column in zip(*rows)] for key, rows in results.items()}
     for clients in CLIENT_COUNTS:
-        best = {name: max(medians[name, clients, count] for count in system.clients_per_connection) for name, system in SYSTEMS.items()}
+        best = {name: max(medians[name, clients, count] for count in system.clients_per_connection) for name, system in systems.items()}
         for name, (rate, cpu) in best.items():
             print(f"{clients} clients, {name}: {describe(rate, cpu)}; steadfast is {best['steadfast'][0] / rate:.2f} times as fast")
 

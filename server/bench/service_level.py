@@ -6,13 +6,15 @@ Suites:
 
     cache         one node, compared with Valkey with `appendfsync everysec` and `always`: a steady load, two saves, a kill and a stop
     slow-sync     the steady load with syncs that take 1, 3 and 6 ms longer, as on a network disk (needs strace)
-    three         the steady load on three nodes, with all clients on the leader and then on a follower
+    three         the steady load on three nodes, with all clients on the leader and then on a follower, and the thread switches
+                  of all three for a lone write
     large         one node with 2 GB and no limits: two saves, a kill and a stop (needs 10 GB of disk; runs only if named)
     idle-workers  the disk writes that 18 idle BullMQ workers cause (needs the libraries in requirements.txt; runs only if named)
 
 Requests arrive at random times on a pool of 50 connections, and their latency counts from the planned time. 85 % are a GET with a Zipf
 distribution, which is followed by SETEX after a miss. The rest are INCR. `late` is the generator's own p99 delay: above 1 ms, the machine
-was not idle. The servers run in turn on one core. The summary has the median of the rounds, and their range."""
+was not idle. The servers run in turn on one core. The summary has the median of the rounds, and their range. A steady load also shows its
+ratio to that of Valkey with `always`, if the suite `cache` has run."""
 
 import asyncio
 import collections
@@ -256,6 +258,20 @@ def slow_sync(options):
                 yield f"syncs +{delay_ms} ms", name, metrics | {"sync ms": sync_ms(delay_ms)}
 
 
+def thread_switches(nodes):
+    statuses = (path for node in nodes for path in Path(f"/proc/{node.server.process.pid}/task").glob("*/status"))
+    return sum(int(line.split()[1]) for path in statuses for line in path.read_text().splitlines() if "ctxt_switches" in line)
+
+
+def lone_writes(nodes, leader, count=2000, rate=400):
+    with contextlib.closing(Client(leader.port)) as client:
+        before = thread_switches(nodes)
+        for _ in range(count):
+            assert client.call("INCR", "lone").startswith(":")
+            time.sleep(1 / rate)
+        return {"thread switches": (thread_switches(nodes) - before) / count}
+
+
 def three(options):
     members, values = ",".join(f"{node_id}=127.0.0.1:{common.free_port()}" for node_id in (1, 2, 3)), Values(400_000, 1000, 6000)
     with contextlib.ExitStack() as stack:
@@ -268,6 +284,8 @@ def three(options):
         for role, node in (("leader", leader), ("follower", follower)):
             yield f"on the {role}", "steadfast", Load(node, values, options.rate).steady(options.seconds)
             assert info(leader, "raft_role") == "leader", "the leader changed during the measurement: run it again"
+        time.sleep(2)  # until the follower has noticed that its clients are gone
+        yield "lone write", "steadfast", lone_writes(nodes, leader)
 
 
 def large(options):
@@ -330,7 +348,10 @@ def main():
         print(f"\n{label}, {server}")
         for name in results[0]:
             values = [metrics[name] for metrics in results]
-            print(f"  {name:15} {statistics.median(values):9.2f}  ({min(values):.2f} to {max(values):.2f})")
+            is_compared = label.startswith(("steady", "on the")) and name.startswith(("CPU", "read", "write "))
+            peer = [metrics[name] for metrics in rounds.get(("steady", "valkey always"), []) if is_compared]
+            ratio = f"  {statistics.median(values) / statistics.median(peer):.2f} times Valkey's" if peer else ""
+            print(f"  {name:15} {statistics.median(values):9.2f}  ({min(values):.2f} to {max(values):.2f}){ratio}")
 
 
 if __name__ == "__main__":
