@@ -29,6 +29,7 @@ COPY server/Cargo.toml server/
 COPY server/bench/Cargo.toml server/bench/
 COPY server/cli/Cargo.toml server/cli/
 COPY server/console/Cargo.toml server/console/
+COPY server/ops/Cargo.toml server/ops/
 COPY server/status/Cargo.toml server/status/
 COPY server/tools/Cargo.toml server/tools/
 COPY sim/Cargo.toml sim/
@@ -64,7 +65,7 @@ RUN mkdir -p image/bin image/etc/ssl/certs image/tmp image/usr/local/bin volume/
       --keep-symbol '!*_5alloc*' --keep-symbol '!*_3std*' --keep-symbol '!*_5tokio7runtime*' \
       --keep-symbol '!*steadfast_console*' --keep-symbol '!*steadfast_tools*' \
       --keep-symbol '!*steadfast_status*' --keep-symbol '!*__CALLSITE*' --keep-symbol '!*steadfast_server*redis_format*' \
-      --keep-symbol '!*steadfast_server*import*' --keep-symbol '!*steadfast_server*config*' --keep-symbol '!*steadfast_server*info*' \
+      --keep-symbol '!*steadfast_ops*' --keep-symbol '!*steadfast_server*config*' --keep-symbol '!*steadfast_server*info*' \
       -o image/usr/local/bin/steadfast target/*/dist/steadfast \
  && for name in redis-server redis-cli valkey-server valkey-cli; do ln -s steadfast image/usr/local/bin/$name; done \
  && printf '%s\n' '#!/bin/sh' 'exec steadfast container "$@"' > image/usr/local/bin/docker-entrypoint.sh \

@@ -152,7 +152,7 @@ pub(crate) fn save_failed(reason: &str) -> ReplyError {
     ReplyError::new(format!("ERR {reason}. The previous file and the node's data are unchanged"))
 }
 /// WAITAOF on a node without persistence. The text matches Redis's.
-pub(crate) const NO_LOCAL_DISK: ReplyError = ReplyError::from_static(
+pub const NO_LOCAL_DISK: ReplyError = ReplyError::from_static(
     "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
 );
 /// RAFT ADD on a node without persistence.
@@ -274,7 +274,7 @@ pub(crate) fn subscriber_mode(name: &str) -> ReplyError {
 }
 
 /// AUTH with only a password, if the `default` user has none. The text matches Redis's.
-pub(crate) const NO_PASSWORD_CONFIGURED: ReplyError = ReplyError::from_static(
+pub const NO_PASSWORD_CONFIGURED: ReplyError = ReplyError::from_static(
     "ERR AUTH <password> called without any password configured for the default user. Are you sure \
      your configuration is correct?",
 );

@@ -1,5 +1,5 @@
 //! The Steadfast server as a library: the Redis protocol, the event loop and node-local commands.
-//! `run::run` runs one node until it stops; `start` and the simulator both call it.
+//! `run::run` runs one node until it stops; `steadfast-ops` and the simulator both call it.
 //!
 //! # Example
 //!
@@ -17,13 +17,11 @@ pub mod apply_tracker;
 pub mod commands;
 pub mod config;
 pub mod env;
-mod errors;
+pub mod errors;
 mod event_loop;
 mod frontend;
 
-pub mod history;
 pub mod http;
-pub mod import;
 pub mod os;
 pub mod ports;
 pub mod private_files;
@@ -31,7 +29,6 @@ pub mod redis_format;
 pub mod replica;
 pub mod resp;
 pub mod run;
-pub mod start;
 
 mod client;
 mod info;

@@ -40,13 +40,13 @@ pub(crate) fn inherit_owner(path: &Path) {
 }
 
 /// Returns the directory that contains `path`.
-pub(crate) fn parent_of(path: &Path) -> &Path {
+pub fn parent_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
 /// Returns options that open a file for writing. A newly created file is readable only by its
 /// owner.
-pub(crate) fn private_file() -> OpenOptions {
+pub fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(FILE_MODE);
     options

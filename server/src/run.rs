@@ -5,12 +5,14 @@
 //! gets a thread, and does not change behavior. `run` must be called in a context that can spawn local tasks.
 
 use std::cell::RefCell;
+use std::error::Error;
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use steadfast_replication::api::{CHANNEL_MESSAGES_MAX, Status};
-use steadfast_replication::driver::{self, LogWriterTask};
+use steadfast_replication::api::{self, CHANNEL_MESSAGES_MAX, FencedError, Status};
+use steadfast_replication::driver::{self, LogWriterTask, OpenError};
+use steadfast_replication::node::NodeError;
 use steadfast_replication::ports::{BoxFuture, Clock, Disk, Net};
 use steadfast_replication::secret::SecureRng;
 use steadfast_replication::storage::{Fsync, StorageWorkers};
@@ -24,13 +26,15 @@ use crate::env::Env;
 use crate::errors::RunError;
 use crate::event_loop::{EventLoop, listeners, shard, turn};
 use crate::http::HttpRequests;
-use crate::import::InitialImport;
 use crate::lifecycle::FatalError;
 use crate::os::{NodeRuntime, offload_syncs, spawn_thread};
 use crate::ports::{Listeners, Observer, Process};
 use crate::replica::rdb_save::RdbDirectory;
 use crate::replica::{Origin, RaftHandle, SkippedRequests};
 use crate::shard::Links;
+
+pub use crate::event_loop::initial_import::InitialImport;
+pub use crate::event_loop::listeners::bind;
 
 /// The real or simulated dependencies of a node.
 pub struct NodeDependencies<N> {
@@ -147,6 +151,30 @@ pub async fn run<N: Listeners>(
     }
     let result = event_loop.borrow_mut().take_result();
     result.map_err(|error| RunError::Fatal(error.into()))
+}
+
+/// Returns whether [`run`] has failed only because the node must apply its log again.
+pub fn needs_new_replay(error: &(dyn Error + 'static)) -> bool {
+    let Some(RunError::Fatal(fatal)) = error.downcast_ref() else { return false };
+    matches!(
+        fatal.downcast_ref(),
+        Some(
+            FatalError::RanCancelledRequests { .. }
+                | FatalError::Replication(api::FatalError::Node(NodeError::HoldTimedOut(_)))
+        )
+    )
+}
+
+/// Returns whether the node has stopped, or cannot start, because its cluster has removed it.
+pub fn was_removed(error: &(dyn Error + 'static)) -> bool {
+    match error.downcast_ref() {
+        Some(RunError::Open(OpenError::Fenced(FencedError::Removed(_)))) => true,
+        Some(RunError::Fatal(fatal)) => matches!(
+            fatal.downcast_ref(),
+            Some(FatalError::Replication(api::FatalError::Fenced(FencedError::Removed(_))))
+        ),
+        _ => false,
+    }
 }
 
 fn new_links(config: &Config, net: Box<dyn Net>, disk: &dyn Disk, seed: u64) -> Links {

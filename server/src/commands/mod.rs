@@ -312,6 +312,11 @@ pub(crate) fn find(argv: &[&[u8]]) -> Result<ResolvedCommand, ReplyError> {
         .map_or_else(|| find_slow_path(argv), |found| found.map(ResolvedCommand::Core))
 }
 
+/// Returns the error for a command that is unknown or has the wrong number of arguments.
+pub fn syntax_error(argv: &[&[u8]]) -> Option<ReplyError> {
+    find(argv).err()
+}
+
 fn find_slow_path(argv: &[&[u8]]) -> Result<ResolvedCommand, ReplyError> {
     match find_local(argv) {
         Some(found) => found.map(ResolvedCommand::Local),
@@ -340,8 +345,8 @@ pub(crate) fn known_handler(argv: &[&[u8]]) -> Option<LocalHandler> {
 }
 
 /// Returns whether `argv` names a command or a subcommand, or is only the name of a container. If
-/// [`find`] rejects such a command, it has the wrong number of arguments.
-pub(crate) fn is_known(argv: &[&[u8]]) -> bool {
+/// [`syntax_error`] rejects such a command, it has the wrong number of arguments.
+pub fn is_known(argv: &[&[u8]]) -> bool {
     let Some(name) = argv.first() else { return false };
     if !TABLE.is_container(name) && !commands::TABLE.is_container(name) {
         return known_name(argv).is_some();

@@ -26,7 +26,7 @@ fn files() -> MutexGuard<'static, Files> {
 
 /// File metadata that changes when the file is modified or replaced, or gets other permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FileVersion {
+pub struct FileVersion {
     file: (u64, u64),
     bytes: u64,
     changed: (i64, i64),
@@ -97,13 +97,13 @@ pub(super) fn watch_directory(path: &Path) {
 }
 
 /// Returns the current versions of all files that this process has tried to read.
-pub(crate) fn versions() -> Vec<Option<FileVersion>> {
+pub fn versions() -> Vec<Option<FileVersion>> {
     let paths: Vec<PathBuf> = files().keys().cloned().collect();
     paths.iter().map(|path| FileVersion::of(path)).collect()
 }
 
 /// Returns whether a file that this process read as root has changed, and only root can read it.
-pub(crate) fn needs_root() -> bool {
+pub fn needs_root() -> bool {
     kept_paths().iter().any(|path| is_denied(read(path)))
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn unlisted_files() -> impl Iterator<Item = PathBuf> {
 }
 
 /// Returns whether a new process with the rights of this one could read all files again.
-pub(crate) fn can_be_read_again() -> bool {
+pub fn can_be_read_again() -> bool {
     let is_readable = |path: &PathBuf| path.is_file() && access(path, Access::READ_OK).is_ok();
     kept_paths().iter().all(is_readable) && unlisted_files().next().is_none()
 }

@@ -33,7 +33,7 @@ const _: () = assert!(OVERHEAD_DIVISOR < GARBAGE_DIVISOR as u64, "the overhead c
 
 /// The shares of a node's memory, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MemoryPlan {
+pub struct MemoryPlan {
     memory: u64,
     reserve: u64,
     clients: u64,
@@ -112,7 +112,7 @@ impl MemoryPlan {
     }
 
     /// Returns the resident memory above which allocations spill to a file.
-    pub(crate) fn spill_threshold(self) -> u64 {
+    pub fn spill_threshold(self) -> u64 {
         // The fixed part of the reserve would be most of a tiny node.
         self.memory - self.reserve.min(self.memory / 6)
     }

@@ -21,7 +21,7 @@ mod error;
 mod file;
 mod fsync;
 mod ignored;
-pub(crate) mod input_files;
+pub mod input_files;
 pub(crate) mod limits;
 mod listeners;
 mod memory_plan;
@@ -66,7 +66,7 @@ pub use environment::{environment_password, setting_variables};
 pub use error::{ConfigError, TlsError, ValidationError, ValueError};
 pub use input_files::redact_path;
 pub use listeners::{AuthClients, TlsSettings};
-pub(crate) use memory_plan::MemoryPlan;
+pub use memory_plan::MemoryPlan;
 pub use persistence::{ImportMode, Persistence, SaveRule};
 pub use process::{LogFormat, LogLevel, LogSettings};
 pub use server_mode::{Allowed, ServerMode};
@@ -429,27 +429,27 @@ impl Config {
     }
 
     /// Returns the hosts to listen on for clients, and whether each is optional.
-    pub(crate) fn hosts(&self) -> impl Iterator<Item = (&str, bool)> {
+    pub fn hosts(&self) -> impl Iterator<Item = (&str, bool)> {
         parse_bind_hosts(&self.bind)
     }
 
     /// Returns this node's host in `--cluster`, or an empty string for a standalone node.
-    pub(crate) fn peer_host(&self) -> &str {
+    pub fn peer_host(&self) -> &str {
         self.members.iter().find(|member| member.id == self.node_id).map_or("", |it| &it.host)
     }
 
     /// Returns the host on which a cluster member listens for other nodes.
-    pub(crate) fn peer_bind_host(&self) -> String {
+    pub fn peer_bind_host(&self) -> String {
         self.peer_bind.map_or_else(|| self.peer_host().to_owned(), |ip| ip.to_string())
     }
 
     /// Returns whether this node is started as one of several nodes, or to join a cluster.
-    pub(crate) const fn is_cluster_member(&self) -> bool {
+    pub const fn is_cluster_member(&self) -> bool {
         self.join || self.members.len() > 1
     }
 
     /// Returns the hosts to listen on for metrics and health checks, and whether each is optional.
-    pub(crate) fn metrics_hosts(&self) -> impl Iterator<Item = (&str, bool)> {
+    pub fn metrics_hosts(&self) -> impl Iterator<Item = (&str, bool)> {
         parse_bind_hosts(&self.metrics_bind)
     }
 
@@ -471,7 +471,7 @@ impl Config {
     }
 
     /// Returns how this node's memory is divided, or `None` if its size is unknown.
-    pub(crate) fn memory_plan(&self) -> Option<MemoryPlan> {
+    pub fn memory_plan(&self) -> Option<MemoryPlan> {
         MemoryPlan::new(self.memory_bytes())
     }
 

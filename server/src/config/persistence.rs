@@ -92,7 +92,7 @@ impl Persistence {
     }
 
     /// The value of `appendonly`.
-    pub(crate) const fn append_only(&self) -> bool {
+    pub const fn append_only(&self) -> bool {
         self.append_only
     }
 
@@ -102,7 +102,7 @@ impl Persistence {
     }
 
     /// The value of `dbfilename`.
-    pub(crate) fn rdb_name(&self) -> &str {
+    pub fn rdb_name(&self) -> &str {
         &self.rdb_name
     }
 
@@ -151,7 +151,7 @@ impl Config {
     }
 
     /// The names of Redis's files in the data directory.
-    pub(crate) fn file_names(&self) -> RedisFileNames {
+    pub fn file_names(&self) -> RedisFileNames {
         let (aof_dir, aof) =
             (self.setting_value("appenddirname"), self.setting_value("appendfilename"));
         RedisFileNames { rdb: self.persistence.rdb_name.clone(), aof_dir, aof }

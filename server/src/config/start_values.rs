@@ -389,7 +389,7 @@ impl Config {
     ///
     /// # Errors
     /// The configuration is invalid, so a restart would fail too.
-    pub(crate) fn reload(&self) -> Result<Self, ConfigError> {
+    pub fn reload(&self) -> Result<Self, ConfigError> {
         let arguments = self.sources.arguments.iter().map(|arg| arg.reveal().to_owned());
         let arguments: Vec<String> = arguments.collect();
         let stdin = Some(self.sources.stdin.reveal().to_owned());

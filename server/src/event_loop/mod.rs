@@ -15,6 +15,7 @@ mod batch;
 mod busy;
 pub(crate) mod connection;
 mod dispatch;
+pub(crate) mod initial_import;
 mod jobs;
 pub(crate) mod listeners;
 mod local;

@@ -60,7 +60,7 @@ impl HttpRequests {
 
 /// Returns the routes of the metrics port, and the requests that they send to the event loop. The
 /// caller must run [`Monitoring::wait_for_event_loop`].
-pub(crate) fn router(
+pub fn router(
     config: &Config,
     console_token: Option<String>,
     clock: Arc<dyn Clock>,

@@ -174,7 +174,7 @@ impl FileDisk {
     }
 
     /// Returns the latest time that a running process has passed to [`Self::announce_archived`].
-    pub(crate) fn archived_ms(&self) -> Option<u64> {
+    pub fn archived_ms(&self) -> Option<u64> {
         archive_time::latest(&self.sync_handle)
     }
 

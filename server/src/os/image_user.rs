@@ -25,7 +25,7 @@ const SYSTEM_DIRECTORIES: [&str; 3] = ["/bin", "/etc/ssl/certs", "/usr/local/bin
 
 /// Does what a node in the image needs root for: it reads the TLS files, and takes over the data
 /// directory. Returns a warning if an owner could not be changed.
-pub(crate) fn prepare_as_root(config: &Config) -> Option<String> {
+pub fn prepare_as_root(config: &Config) -> Option<String> {
     if !is_root_in_image() {
         return None;
     }

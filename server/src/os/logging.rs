@@ -95,7 +95,7 @@ pub fn flush() {
 }
 
 /// Writes the process's last line to standard error. Gives up after a second.
-pub(crate) fn print_exit_error(line: &str) {
+pub fn print_exit_error(line: &str) {
     let write = |line: &[u8]| drop(io::stderr().write_all(line));
     match OutputQueue::start(write) {
         Ok(queue) => {

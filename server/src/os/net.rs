@@ -21,7 +21,10 @@ const KEEPALIVE_PROBES: u32 = 3;
 const LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
 /// Listens for peers or for HTTP requests. Only the accept queue of clients is configurable.
-pub(crate) async fn listen_tcp(host: &str, port: u16) -> io::Result<TcpListener> {
+///
+/// # Errors
+/// No address of `host` can be bound.
+pub async fn listen_tcp(host: &str, port: u16) -> io::Result<TcpListener> {
     bind(host, port, BACKLOG).await
 }
 

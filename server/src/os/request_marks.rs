@@ -38,7 +38,7 @@ thread_local! {
 }
 
 /// Starts marking the requests that the calling thread applies. Call this once.
-pub(crate) fn mark_unusual_requests(record: &'static ApplyRecord) {
+pub fn mark_unusual_requests(record: &'static ApplyRecord) {
     RECORD.set(Some(record));
     let report_panic = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

@@ -11,7 +11,7 @@ const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
 
 /// Returns whether a server runs in `dir`, or writes to one of its `files`. Redis keeps only an
 /// append-only file open, but that shows across containers.
-pub(crate) fn is_used_by_redis(dir: &Path, files: &[PathBuf]) -> bool {
+pub fn is_used_by_redis(dir: &Path, files: &[PathBuf]) -> bool {
     files.iter().any(|path| is_open_for_writing(path)) || has_server(dir)
 }
 

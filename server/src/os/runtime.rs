@@ -115,13 +115,20 @@ pub struct NodeRuntime {
 }
 
 impl NodeRuntime {
-    pub(crate) fn new() -> io::Result<Self> {
+    /// Creates the runtime, and starts no thread.
+    ///
+    /// # Errors
+    /// The process has too many open files.
+    pub fn new() -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         Ok(Self { runtime: Box::leak(Box::new(runtime)), shared: Arc::default() })
     }
 
     /// Runs `main` and the local tasks that it spawns, in steps.
-    pub(crate) fn block_on<T>(&self, main: impl Future<Output = T>) -> io::Result<T> {
+    ///
+    /// # Errors
+    /// The scheduler for the steps cannot be built.
+    pub fn block_on<T>(&self, main: impl Future<Output = T>) -> io::Result<T> {
         // Only inside a scheduler does `yield_now` last until the end of the step.
         let scheduler = Builder::new_current_thread().build()?;
         let _context = self.runtime.enter();

@@ -75,7 +75,7 @@ fn server_command(arguments: &[String]) -> io::Result<Command> {
 
 /// Replaces this process with a new server that has these arguments. Returns only if that fails, or if
 /// a signal has asked the process to stop.
-pub(crate) fn restart_process(arguments: &[String]) -> io::Error {
+pub fn restart_process(arguments: &[String]) -> io::Error {
     if stop_cause().is_some() {
         return io::ErrorKind::Interrupted.into();
     }
@@ -137,7 +137,7 @@ fn notify(address: &[u8]) -> io::Result<usize> {
 
 /// Reaps orphaned processes, such as those left by `docker exec`. PID 1 in a container is
 /// responsible for this. The server has no children of its own.
-pub(crate) async fn reap_orphans() {
+pub async fn reap_orphans() {
     let Ok(mut sigchld) = signal(SignalKind::child()) else { return };
     while sigchld.recv().await.is_some() {
         while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}

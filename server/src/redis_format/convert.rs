@@ -68,7 +68,7 @@ pub(super) fn read_value<R: Read>(
 /// Converts a DUMP or FUNCTION DUMP payload that is too new for RESTORE and FUNCTION RESTORE.
 /// Returns `None` if it needs no conversion or cannot be converted. The command then validates the
 /// original payload.
-pub(crate) fn convert_payload(payload: &[u8]) -> Option<Vec<u8>> {
+pub fn convert_payload(payload: &[u8]) -> Option<Vec<u8>> {
     let (checksummed, checksum) = payload.split_last_chunk::<8>()?;
     let version = RdbVersion(u16::from_le_bytes(*checksummed.last_chunk()?));
     if !version.is_newer_than_restore() || crc64(0, checksummed) != u64::from_le_bytes(*checksum) {

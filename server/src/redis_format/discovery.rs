@@ -116,7 +116,7 @@ impl RedisFiles {
 
     /// Returns the point in time that the data reflects, in Unix seconds. For an RDB file, this is
     /// when the save began.
-    pub(crate) fn written_at(&self) -> u64 {
+    pub fn written_at(&self) -> u64 {
         let began = || {
             let metadata =
                 read_aux_fields(&mut InputReader::new(File::open(&self.location).ok()?, 0));
@@ -131,7 +131,7 @@ impl RedisFiles {
     ///
     /// # Errors
     /// A manifest cannot be read, or lists files that are missing.
-    pub(crate) fn find_in(dir: &Path, names: &RedisFileNames) -> Result<Option<Self>, FilesError> {
+    pub fn find_in(dir: &Path, names: &RedisFileNames) -> Result<Option<Self>, FilesError> {
         let rdb = Some(dir.join(&names.rdb)).filter(|path| path.is_file());
         let (rdb, aof) = (rdb.map(|path| Self::rdb(&path)), Self::append_only(dir, names)?);
         let (Some(rdb), Some(aof)) = (&rdb, &aof) else { return Ok(rdb.or(aof)) };
@@ -145,10 +145,7 @@ impl RedisFiles {
     ///
     /// # Errors
     /// The manifest cannot be read, or lists files that are missing.
-    pub(crate) fn append_only(
-        dir: &Path,
-        names: &RedisFileNames,
-    ) -> Result<Option<Self>, FilesError> {
+    pub fn append_only(dir: &Path, names: &RedisFileNames) -> Result<Option<Self>, FilesError> {
         let (inner, top_level) = (dir.join(&names.aof_dir), original(&dir.join(names.manifest())));
         let path = original(&inner.join(names.manifest()));
         if path.is_file() {
@@ -164,7 +161,7 @@ impl RedisFiles {
 }
 
 /// Returns a file's modification time in Unix seconds. Archives do not preserve a finer resolution.
-pub(crate) fn written_at(path: &Path) -> u64 {
+pub fn written_at(path: &Path) -> u64 {
     let time = fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
     time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |since| since.as_secs())
 }

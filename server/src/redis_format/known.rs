@@ -40,7 +40,7 @@ const ALWAYS_RESERVED_PREFIXES: [&str; 4] = ["adopted-", "damaged-", "history-",
 
 /// Returns whether a node could mistake a file of this name for one of its own, and overwrite or
 /// delete it.
-pub(crate) fn is_reserved_name(name: &str) -> bool {
+pub fn is_reserved_name(name: &str) -> bool {
     let extension = Path::new(name).extension().unwrap_or_default();
     let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(*prefix));
     extension == "part"
@@ -49,7 +49,7 @@ pub(crate) fn is_reserved_name(name: &str) -> bool {
 }
 
 /// Returns whether a node creates a file with this name, and keeps it across a restart.
-pub(crate) fn is_node_file(name: &str) -> bool {
+pub fn is_node_file(name: &str) -> bool {
     let name = name.trim_end_matches(".new");
     let is_numbered = name.rsplit_once('-').is_some_and(|(_, number)| {
         number.len() == 16 && number.bytes().all(|digit| digit.is_ascii_hexdigit())
@@ -60,7 +60,7 @@ pub(crate) fn is_node_file(name: &str) -> bool {
 
 /// Identifies the content of a file, regardless of its modification time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Fingerprint {
+pub struct Fingerprint {
     length: u64,
     checksum: u64,
 }
@@ -103,7 +103,7 @@ impl Fingerprint {
 
 /// The reason why a file is known to the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FileStatus {
+pub enum FileStatus {
     /// The file is the last one that the node wrote under this name.
     Saved,
     /// The node has imported it.
@@ -156,7 +156,7 @@ impl FileRecord {
 
 /// The list of known files of one data directory.
 #[derive(Debug)]
-pub(crate) struct KnownFiles {
+pub struct KnownFiles {
     dir: PathBuf,
     /// The open directory, for syncing it. Reopening it would look like the start of a backup
     /// (`os/dir_watch.rs`). `None` on a node without persistence, which never writes the list.
@@ -186,7 +186,7 @@ impl KnownFiles {
     }
 
     /// The data directory.
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.dir
     }
 
@@ -198,7 +198,7 @@ impl KnownFiles {
 
     /// Returns the status of the current contents of the RDB file `name`, or `None` if the file is
     /// unknown or unreadable.
-    pub(crate) fn rdb_status(&self, name: &str) -> Option<FileStatus> {
+    pub fn rdb_status(&self, name: &str) -> Option<FileStatus> {
         self.status(name, Fingerprint::of_rdb(&self.dir.join(name)).ok()?)
     }
 
@@ -208,10 +208,7 @@ impl KnownFiles {
     }
 
     /// The append-only files and manifests in the directory, each with its status.
-    pub(crate) fn append_only_files(
-        &self,
-        names: &RedisFileNames,
-    ) -> Vec<(PathBuf, Option<FileStatus>)> {
+    pub fn append_only_files(&self, names: &RedisFileNames) -> Vec<(PathBuf, Option<FileStatus>)> {
         let with_status = |(name, fingerprint): (String, Fingerprint)| {
             (guard::original(&self.dir.join(&name)), self.status(&name, fingerprint))
         };
@@ -239,7 +236,7 @@ impl KnownFiles {
     ///
     /// # Errors
     /// The list can't be written.
-    pub(crate) fn record_present(
+    pub fn record_present(
         &mut self,
         names: &RedisFileNames,
         status: impl Fn(Option<FileStatus>) -> FileStatus,
@@ -266,7 +263,7 @@ impl KnownFiles {
     ///
     /// # Errors
     /// A guard file cannot be written.
-    pub(crate) fn write_guards(&self, names: &RedisFileNames) -> io::Result<bool> {
+    pub fn write_guards(&self, names: &RedisFileNames) -> io::Result<bool> {
         let is_new = guard::write(&self.dir.join(&names.aof_dir).join(names.manifest()))?;
         if is_new {
             self.sync_directory()?;

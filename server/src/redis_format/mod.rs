@@ -22,16 +22,16 @@ mod version;
 mod write;
 
 pub use aof::next_command;
-pub(crate) use convert::convert_payload;
-pub(crate) use discovery::written_at;
+pub use convert::convert_payload;
+pub use discovery::written_at;
 pub use discovery::{FilesError, RedisFileNames, RedisFiles};
 pub use dump::{DumpedKey, read_dump};
 pub(crate) use from_snapshot::SnapshotConverter;
 pub(crate) use guard::REPLACED_SUFFIX;
 pub use input::{InputReader, ReadError};
-pub(crate) use known::{FileStatus, Fingerprint, KnownFiles, is_node_file, is_reserved_name};
+pub use known::{FileStatus, Fingerprint, KnownFiles, is_node_file, is_reserved_name};
 pub use rdb::{OnItem, RdbEntry, RdbItem, RdbReader, cluster_of};
-pub(crate) use rdb::{is_from_save, shard_of};
+pub use rdb::{is_from_save, shard_of};
 pub use shard::{CoverageError, ShardSlots, check_coverage};
 pub use value::RdbValueKind;
 

@@ -171,7 +171,7 @@ pub(super) fn read_aux_fields<R: Read>(input: &mut InputReader<R>) -> BTreeMap<V
 }
 
 /// Whether a node has written this file with SAVE, BGSAVE or a `save` rule.
-pub(crate) fn is_from_save(file: impl Read) -> bool {
+pub fn is_from_save(file: impl Read) -> bool {
     read_aux_fields(&mut InputReader::new(file, 0)).contains_key(SAVE_MARKER.as_bytes())
 }
 
@@ -182,7 +182,7 @@ pub fn cluster_of(file: impl Read) -> Option<u128> {
 }
 
 /// Returns the shard that has written this file, if any.
-pub(crate) fn shard_of(file: impl Read) -> Option<ShardSlots> {
+pub fn shard_of(file: impl Read) -> Option<ShardSlots> {
     ShardSlots::decode(read_aux_fields(&mut InputReader::new(file, 0)).get(SHARD.as_bytes())?)
 }
 

@@ -83,7 +83,7 @@ use crate::ports::Observer;
 
 /// The number of deleted keys that are freed per step. A step takes well under a millisecond
 /// (`server/bench/event_loop_stalls.py`).
-pub(crate) const FREED_KEYS_PER_STEP: usize = 2048;
+pub const FREED_KEYS_PER_STEP: usize = 2048;
 
 /// This node's state machine, with its in-flight proposals and waiting requests.
 pub(crate) struct Replica {

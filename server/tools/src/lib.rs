@@ -24,10 +24,10 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use steadfast_ops::start;
 use steadfast_server::os::{
     SpillingAllocator, drop_root, limit_tool_memory, set_process_title, temporary_dir,
 };
-use steadfast_server::start;
 
 use args::{Command, CommandLine, server_options, server_version};
 use offline::past::DirArgs;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::{ReadOutcome, StateMachine, TypeName};
-use steadfast_server::import::report::{ImportStats, KeyList, LeftOut};
+use steadfast_ops::import::report::{ImportStats, KeyList, LeftOut};
 
 use super::final_state::{self, Items};
 use super::observer::LogRecord;

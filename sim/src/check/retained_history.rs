@@ -3,7 +3,7 @@
 
 use steadfast_core::entry::SEMANTICS_LEVEL;
 use steadfast_core::machine::StateMachine;
-use steadfast_server::history::{History, HistoryError, Range};
+use steadfast_ops::history::{History, HistoryError, Range};
 
 use super::corruption::fake_gateways;
 use super::observer::Observations;

@@ -9,7 +9,7 @@ use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{self, BatchPart, UnblockMode};
 use steadfast_core::machine::control::{Control, DefinitionsCopy, KeyList};
 use steadfast_core::machine::{Outcome as Applied, Sink, StateMachine};
-use steadfast_server::import::report::{self, ImportStats, LeftOut};
+use steadfast_ops::import::report::{self, ImportStats, LeftOut};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_sim::base::rng::SimRng;
 use steadfast_sim::check::log_time::ClockModel;

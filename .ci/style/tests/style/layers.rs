@@ -15,7 +15,7 @@ struct Crate {
     layers: &'static [&'static [&'static str]],
 }
 
-const CRATES: [Crate; 4] = [
+const CRATES: [Crate; 5] = [
     Crate {
         folder: "core",
         modules_max: 16,
@@ -46,7 +46,7 @@ const CRATES: [Crate; 4] = [
     },
     Crate {
         folder: "server",
-        modules_max: 24,
+        modules_max: 21,
         layers: &[
             &["errors", "resp", "lifecycle", "private_files"],
             &["redis_format"],
@@ -60,12 +60,15 @@ const CRATES: [Crate; 4] = [
             &["info"],
             &["commands"],
             &["event_loop"],
-            &["history"],
-            &["http", "import"],
+            &["http"],
             &["os"],
             &["run"],
-            &["start"],
         ],
+    },
+    Crate {
+        folder: "server/ops",
+        modules_max: 3,
+        layers: &[&["history"], &["import"], &["start"]],
     },
     Crate {
         folder: "sim",

@@ -64,7 +64,7 @@ fn rust_files() -> Vec<(PathBuf, String)> {
 /// all of them, and nothing depends on `sim` or `fuzz`.
 #[test]
 fn dependencies_point_one_way() {
-    let allowed: [(&str, &[&str]); 13] = [
+    let allowed: [(&str, &[&str]); 14] = [
         ("core/base", &[]),
         ("core", &["base"]),
         ("core/generate", &["core"]),
@@ -73,9 +73,10 @@ fn dependencies_point_one_way() {
         ("server/status", &[]),
         ("server/console", &["status"]),
         ("server", &["console", "core", "lua", "replication", "status"]),
-        ("server/tools", &["console", "core", "replication", "server", "status"]),
-        ("server/cli", &["base", "server", "tools"]),
-        ("sim", &["core", "generate", "lua", "replication", "server", "status"]),
+        ("server/ops", &["console", "core", "replication", "server"]),
+        ("server/tools", &["console", "core", "ops", "replication", "server", "status"]),
+        ("server/cli", &["base", "ops", "server", "tools"]),
+        ("sim", &["core", "generate", "lua", "ops", "replication", "server", "status"]),
         ("fuzz", &["core", "lua", "replication", "server"]),
         ("fuzz/cost", &["core", "generate", "lua"]),
     ];

@@ -10,13 +10,14 @@ use regex_automata::dfa::regex::Regex;
 
 use crate::{any_pattern, root, rust_files};
 
-const PRODUCT: [&str; 9] = [
+const PRODUCT: [&str; 10] = [
     "core/base/src",
     "core/lua/src",
     "core/src",
     "replication/src",
     "server/cli/src",
     "server/console/src",
+    "server/ops/src",
     "server/src",
     "server/status/src",
     "server/tools/src",
@@ -34,7 +35,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("server/console/src/failure.rs", "ERR unknown command", FROM_REDIS),
     ("server/console/src/page_request.rs", "ERR max number", FROM_REDIS),
     ("server/console/src/page_request.rs", "AUTH_RENAMED", HIDES_ARGUMENTS),
-    ("server/src/import/target.rs", ", with args", HIDES_ARGUMENTS),
+    ("server/ops/src/import/target.rs", ", with args", HIDES_ARGUMENTS),
     ("server/src/os/tls/pem.rs", "BEGIN ", "a PEM header, not an error"),
     ("server/tools/src/bucket/http.rs", "certificate", "the TLS library has only a text here"),
     ("server/tools/src/client/mod.rs", "failed to lookup", "shortens an error of the resolver"),

@@ -10,11 +10,11 @@ use std::process::Stdio;
 
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry;
+use steadfast_ops::history::{History, Point, Progress, Step, format_time};
 use steadfast_replication::ports::Clock;
 use steadfast_replication::storage::memory::example_log_files;
 use steadfast_replication::storage::{LogConfig, NodeMeta};
 use steadfast_replication::types::{EntryKind, LogEntry};
-use steadfast_server::history::{History, Point, Progress, Step, format_time};
 use steadfast_server::os::{FileDisk, SystemClock};
 
 use crate::harness::{

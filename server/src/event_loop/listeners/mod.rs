@@ -167,7 +167,7 @@ async fn open_tcp<N: Listeners>(
 ///
 /// # Errors
 /// `RunError::Bind` for the first address that cannot be bound.
-pub(crate) async fn bind<'a, L>(
+pub async fn bind<'a, L>(
     hosts: impl Iterator<Item = (&'a str, bool)>,
     port: u16,
     settings: &'static str,

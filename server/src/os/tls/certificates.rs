@@ -103,7 +103,7 @@ impl Credentials {
     ///
     /// # Errors
     /// A file or setting cannot be used.
-    pub(crate) fn read(&self, settings: &TlsSettings) -> Result<Box<dyn FnOnce()>, TlsError> {
+    pub fn read(&self, settings: &TlsSettings) -> Result<Box<dyn FnOnce()>, TlsError> {
         let working = lock(&self.loaded).clone();
         let (loaded, new) = (Arc::clone(&self.loaded), working.renewed(settings)?);
         Ok(Box::new(move || *lock(&loaded) = new))
@@ -115,7 +115,7 @@ impl Credentials {
     }
 
     /// Returns the settings that are in use.
-    pub(crate) fn settings(&self) -> TlsSettings {
+    pub fn settings(&self) -> TlsSettings {
         lock(&self.loaded).settings.clone()
     }
 

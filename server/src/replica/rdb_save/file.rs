@@ -108,18 +108,18 @@ impl RdbDirectory {
     }
 
     /// Calls `work` with the list of known files, once no save is running.
-    pub(crate) fn with_known_files<T>(&self, work: impl FnOnce(&mut KnownFiles) -> T) -> T {
+    pub fn with_known_files<T>(&self, work: impl FnOnce(&mut KnownFiles) -> T) -> T {
         let _writing = self.writing.lock();
         work(&mut self.lock().known)
     }
 
     /// Calls `work` with the list of known files, even during a save.
-    pub(crate) fn read_known_files<T>(&self, work: impl FnOnce(&KnownFiles) -> T) -> T {
+    pub fn read_known_files<T>(&self, work: impl FnOnce(&KnownFiles) -> T) -> T {
         work(&self.lock().known)
     }
 
     /// Returns the version of the file `name`, unless it is missing or this process has saved it.
-    pub(crate) fn version_of_other_file(&self, name: &str) -> Option<FileVersion> {
+    pub fn version_of_other_file(&self, name: &str) -> Option<FileVersion> {
         let directory = self.lock();
         let path = directory.known.dir().join(name);
         let identity = FileIdentity::of(&fs::metadata(&path).ok()?);

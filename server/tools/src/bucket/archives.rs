@@ -4,8 +4,8 @@
 use std::error::Error;
 use std::io;
 
+use steadfast_ops::history::{HistoryError, Point, cluster_id, format_time};
 use steadfast_replication::storage::{ArchiveFile, HistoryReader, LogRecord};
-use steadfast_server::history::{HistoryError, Point, cluster_id, format_time};
 
 use super::disk::BucketDisk;
 use super::path::{BucketPath, Listing};

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
-use steadfast_server::history::format_time;
+use steadfast_ops::history::format_time;
 use steadfast_status::{AssessedNode, Assessment, Contact, Health, LoadingCause, Probe, assess};
 
 use super::discovery;

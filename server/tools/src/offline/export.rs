@@ -9,9 +9,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use steadfast_core::machine::StateMachine;
+use steadfast_ops::history::{HistoryError, Point};
 use steadfast_replication::storage::{StoreError, dry_run_recovery};
 use steadfast_replication::types::DigestError;
-use steadfast_server::history::{HistoryError, Point};
 use steadfast_server::os::FileDisk;
 use steadfast_server::private_files::{create_private_file, rename_durably, with_suffix};
 use steadfast_server::redis_format::{ExportOptions, ExportedKeys, RdbCompatibility, export_state};

@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use steadfast_core::machine::StateMachine;
 use steadfast_core::shard::Layout;
+use steadfast_ops::history::{History, HistoryError, PastState, Point, cluster_id};
+use steadfast_ops::import::later_writes::LaterReplay;
 use steadfast_replication::ports::{Clock, Disk};
 use steadfast_replication::storage::{
     ArchiveFile, HistoryReader, LogConfig, LogRecord, StoreError,
 };
 use steadfast_server::config::Config;
-use steadfast_server::history::{History, HistoryError, PastState, Point, cluster_id};
-use steadfast_server::import::later_writes::LaterReplay;
 use steadfast_server::os::{
     FileDisk, LOCK_FILE, SystemClock, SystemProcess, temporary_dir, temporary_dir_on_disk,
 };

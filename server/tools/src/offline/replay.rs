@@ -15,11 +15,11 @@ use steadfast_core::entry::{EntryError, INTERNAL_CLIENT, Request, RequestBody};
 use steadfast_core::machine::control::Control;
 use steadfast_core::machine::{Sink, StateMachine};
 use steadfast_core::state::State;
+use steadfast_ops::history::{HistoryError, Replay, ReplayContext, has_flush_command};
+use steadfast_ops::start::MARKER_FILE;
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::DigestError;
-use steadfast_server::history::{HistoryError, Replay, ReplayContext, has_flush_command};
 use steadfast_server::os::{DirectoryError, FileDisk};
-use steadfast_server::start::MARKER_FILE;
 
 use crate::offline::logged_requests::summary;
 use crate::offline::steps::StepDisplay;

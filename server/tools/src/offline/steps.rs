@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use steadfast_server::history::{self, Step};
+use steadfast_ops::history::{self, Step};
 
 use crate::progress::{Progress, Unit};
 

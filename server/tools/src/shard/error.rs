@@ -4,7 +4,7 @@ use std::io;
 
 use steadfast_core::base::error::Code;
 use steadfast_core::shard::{SHARDS_MAX, SLOT_BYTES_MAX, SlotSet};
-use steadfast_server::import::report::format_bytes;
+use steadfast_ops::import::report::format_bytes;
 use thiserror::Error;
 
 /// A node that could not be reached, or that has rejected a command.

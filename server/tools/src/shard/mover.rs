@@ -8,7 +8,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use steadfast_core::shard::{Layout, SlotSet};
-use steadfast_server::import::report::format_bytes;
+use steadfast_ops::import::report::format_bytes;
 
 use super::add::copy_functions;
 use super::deployment::ShardClient;

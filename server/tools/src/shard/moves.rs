@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::{CONFIGURATION_SHARD, SlotSet};
-use steadfast_server::import::report::format_bytes;
+use steadfast_ops::import::report::format_bytes;
 
 use super::deployment::{Deployment, ShardClient};
 use super::error::ShardError;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use steadfast_core::base::key_hash::SLOTS;
 use steadfast_core::shard::{SLOT_BYTES_MAX, SlotSet};
 use steadfast_core::state::memory::slot_bytes_max;
-use steadfast_server::import::report::format_bytes;
+use steadfast_ops::import::report::format_bytes;
 use steadfast_status::ShardMemory;
 
 use super::error::ShardError;

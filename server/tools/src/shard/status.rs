@@ -6,7 +6,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 use steadfast_console::Info;
-use steadfast_server::import::report::format_bytes;
+use steadfast_ops::import::report::format_bytes;
 use steadfast_status::{Assessment, Health, ListedShard, list_once};
 
 use super::report::{MoveState, ShardNode, ShardReport};

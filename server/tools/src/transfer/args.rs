@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
-use steadfast_server::history::Point;
+use steadfast_ops::history::Point;
 
 use crate::client::args::NodeArgs;
 use crate::offline::past::{DirArgs, parse_point};

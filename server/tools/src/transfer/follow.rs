@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use steadfast_ops::import::ImportError;
+use steadfast_ops::import::copier::CopyOptions;
+use steadfast_ops::import::feed::ImportStep;
+use steadfast_ops::import::report::ImportStats;
+use steadfast_ops::import::source::spawn_feed;
 use steadfast_server::config::parse_address;
-use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::CopyOptions;
-use steadfast_server::import::feed::ImportStep;
-use steadfast_server::import::report::ImportStats;
-use steadfast_server::os::spawn_feed;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};

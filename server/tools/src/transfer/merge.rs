@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use steadfast_core::shard::SlotSet;
-use steadfast_server::import::feed::{Feed, ImportStep};
+use steadfast_ops::import::feed::{Feed, ImportStep};
 use steadfast_server::redis_format::{RdbItem, check_coverage};
 
 use super::slots::slot_moves;

@@ -19,10 +19,10 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use steadfast_ops::import::ImportError;
+use steadfast_ops::import::copier::{Copier, ExistingData};
 use steadfast_replication::ports::Stream;
 use steadfast_server::config::address;
-use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::{Copier, ExistingData};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use steadfast_core::shard::SlotSet;
-use steadfast_server::history::HistoryError;
-use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::ExistingData;
-use steadfast_server::import::report::{ImportStats, LeftOut, counted};
+use steadfast_ops::history::HistoryError;
+use steadfast_ops::import::ImportError;
+use steadfast_ops::import::copier::ExistingData;
+use steadfast_ops::import::report::{ImportStats, LeftOut, counted};
 use steadfast_server::redis_format::{CoverageError, FilesError};
 use thiserror::Error;
 

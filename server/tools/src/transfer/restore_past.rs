@@ -12,18 +12,17 @@ use std::sync::Arc;
 
 use steadfast_core::shard::{Layout, SlotSet};
 use steadfast_core::state::State;
+use steadfast_ops::history::{HistoryError, PastState, Point, Position};
+use steadfast_ops::import::ImportError;
+use steadfast_ops::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
+use steadfast_ops::import::later_writes::LaterReplay;
+use steadfast_ops::import::past::{KeyFilter, LaterKeys, PastSelection, PastSource, Undo, dry_run};
+use steadfast_ops::import::plan::LoadPlan;
+use steadfast_ops::import::report::{ImportStats, counted, format_bytes};
+use steadfast_ops::import::source::OpenFiles;
+use steadfast_ops::import::stale_keys::RestoredKeys;
 use steadfast_replication::ports::Clock;
-use steadfast_server::history::{HistoryError, PastState, Point, Position};
-use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::{Copier, CopyOptions, ExistingData, WhenFull};
-use steadfast_server::import::later_writes::LaterReplay;
-use steadfast_server::import::past::{
-    KeyFilter, LaterKeys, PastSelection, PastSource, Undo, dry_run,
-};
-use steadfast_server::import::plan::LoadPlan;
-use steadfast_server::import::report::{ImportStats, counted, format_bytes};
-use steadfast_server::import::stale_keys::RestoredKeys;
-use steadfast_server::os::{OpenFiles, SystemClock, TempFile};
+use steadfast_server::os::{SystemClock, TempFile};
 use steadfast_server::redis_format::{ExportOptions, check_coverage, export_state};
 
 use super::args::RestoreArgs;

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use steadfast_server::import::ImportError;
-use steadfast_server::import::feed::{Feed, FeedError};
+use steadfast_ops::import::ImportError;
+use steadfast_ops::import::feed::{Feed, FeedError};
 
 use super::merge::{MergedFeed, Offsets};
 use super::psync::{Replication, find_refusal, lock, query_offset, read_snapshot};

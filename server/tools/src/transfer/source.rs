@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use steadfast_console::Info;
 use steadfast_core::base::error::Code;
-use steadfast_server::import::ImportError;
-use steadfast_server::import::feed::FeedError;
+use steadfast_ops::import::ImportError;
+use steadfast_ops::import::feed::FeedError;
 use steadfast_server::redis_format::ReadError;
 use steadfast_server::resp::{Frame, FrameReader, encode_command};
 

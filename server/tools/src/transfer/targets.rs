@@ -8,11 +8,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use steadfast_core::shard::SlotSet;
-use steadfast_server::import::ImportError;
-use steadfast_server::import::copier::{Copier, CopyOptions};
-use steadfast_server::import::feed::ImportStep;
-use steadfast_server::import::report::ImportStats;
-use steadfast_server::import::status::TargetStatus;
+use steadfast_ops::import::ImportError;
+use steadfast_ops::import::copier::{Copier, CopyOptions};
+use steadfast_ops::import::feed::ImportStep;
+use steadfast_ops::import::report::ImportStats;
+use steadfast_ops::import::status::TargetStatus;
 use steadfast_server::redis_format::check_coverage;
 use tokio::time::sleep;
 

@@ -14,11 +14,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use steadfast_ops::history::HistoryError;
 use steadfast_replication::ports::{Clock, Disk};
 use steadfast_replication::storage::{
     Archive, ArchiveError, ArchiveReport, HistoryReader, archive_snapshot,
 };
-use steadfast_server::history::HistoryError;
 use steadfast_server::os::{FileDisk, LOCK_FILE, SystemClock};
 
 use target::Target;

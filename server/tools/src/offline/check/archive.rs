@@ -4,9 +4,9 @@
 use std::error::Error;
 use std::ops::RangeInclusive;
 
+use steadfast_ops::history::{HistoryError, format_time};
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::{Archive, HistoryReader, LogRecord};
-use steadfast_server::history::{HistoryError, format_time};
 
 use crate::bucket::BucketDisk;
 use crate::progress::{Progress, Unit, print_result};

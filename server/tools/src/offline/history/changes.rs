@@ -14,7 +14,7 @@ use steadfast_core::machine::{Outcome, Sink};
 use steadfast_core::state::State;
 use steadfast_core::state::local::stats::FlushedKeys;
 use steadfast_core::state::local::tracking::TrackedKeys;
-use steadfast_server::history::format_time;
+use steadfast_ops::history::format_time;
 
 use super::key_commands::KeyCommands;
 use crate::offline::logged_requests::{commands, user};

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::shard::Layout;
-use steadfast_server::history::{History, Point};
+use steadfast_ops::history::{History, Point};
 
 use changes::{Change, ChangeRecorder, Subject};
 use key_commands::KeyCommands;

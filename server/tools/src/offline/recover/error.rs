@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use steadfast_ops::history::HistoryError;
 use steadfast_replication::storage::StoreError;
-use steadfast_server::history::HistoryError;
 use steadfast_server::os::DirectoryError;
 use thiserror::Error;
 

@@ -17,9 +17,9 @@ use std::process::ExitCode;
 use clap::Args;
 use steadfast_core::base::stamp::Stamp;
 use steadfast_core::machine::StateMachine;
+use steadfast_ops::history::Point;
 use steadfast_replication::shell::shell_word;
 use steadfast_replication::types::DigestError;
-use steadfast_server::history::Point;
 use steadfast_server::os::fill_entropy;
 use steadfast_server::os::logging::format_date;
 

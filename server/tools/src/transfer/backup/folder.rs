@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use chrono::{DateTime, NaiveDateTime};
-use steadfast_server::import::report::counted;
+use steadfast_ops::import::report::counted;
 use steadfast_server::os::TempFile;
 use steadfast_server::redis_format::cluster_of;
 

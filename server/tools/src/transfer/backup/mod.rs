@@ -12,8 +12,8 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use steadfast_ops::import::report::counted;
 use steadfast_replication::ports::Clock;
-use steadfast_server::import::report::counted;
 use steadfast_server::os::{SystemClock, TempFile};
 
 use folder::Folder;

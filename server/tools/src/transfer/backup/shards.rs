@@ -6,7 +6,7 @@
 use std::error::Error;
 use std::path::Path;
 
-use steadfast_server::import::report::counted;
+use steadfast_ops::import::report::counted;
 use steadfast_server::redis_format::check_coverage;
 
 use super::folder::Folder;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use steadfast_core::base::key_hash::slot_of;
 use steadfast_core::commands::resolve;
 use steadfast_core::shard::{SlotSet, slot_of_command};
+use steadfast_server::redis_format::{RdbEntry, RdbItem};
 
 use super::ImportError;
 use super::copier::only_changes_search_metadata;
@@ -13,7 +14,6 @@ use super::feed::ImportStep;
 use super::metadata::{Argv, Definition};
 use super::plan::{Pass, Selection};
 use super::report::{ImportStats, display_key};
-use crate::redis_format::{RdbEntry, RdbItem};
 
 /// Selects those keys of another selection that are in these slots.
 pub struct InSlots(pub SlotSet, pub Box<dyn Selection>);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::redis_format::{RdbValueKind, ShardSlots};
+use steadfast_server::redis_format::{RdbValueKind, ShardSlots};
 
 /// How many of the keys in a list are named, and how many of those if they are usually cache
 /// entries.

@@ -3,7 +3,7 @@
 use steadfast_core::rdb::ValuePart;
 use steadfast_core::state::load::{LoadRoom, PartKind, RecordBatch};
 
-use crate::redis_format::RdbEntry;
+use steadfast_server::redis_format::RdbEntry;
 
 /// The most data in one command. A larger request would be split into several proposals, for which
 /// a full node evicts keys.

@@ -23,22 +23,25 @@ use steadfast_core::state::load::LoadRoom;
 use steadfast_replication::ports::Disk;
 use steadfast_replication::shell::shell_word;
 use steadfast_replication::storage::{Origin, origin};
+use steadfast_server::config::{Config, ImportMode};
+use steadfast_server::os::logging::format_date;
+use steadfast_server::private_files::{private_file, rename_durably};
+use steadfast_server::redis_format::{
+    FileStatus, KnownFiles, RedisFileNames, RedisFiles, is_node_file,
+};
+use steadfast_server::replica::rdb_save::RdbDirectory;
+use steadfast_server::run::InitialImport;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::oneshot;
 
 use super::conflict;
 use super::error::FirstStartError;
-use crate::config::{Config, ImportMode};
+use crate::import::ImportError;
 use crate::import::copier::{Copier, CopyOptions, ExistingData};
 use crate::import::metadata::BackupUsers;
 use crate::import::plan::{Everything, PlanDetail};
 use crate::import::report::{ImportStats, counted};
-use crate::import::{ImportError, InitialImport};
-use crate::os::OpenFiles;
-use crate::os::logging::format_date;
-use crate::private_files::{private_file, rename_durably};
-use crate::redis_format::{FileStatus, KnownFiles, RedisFileNames, RedisFiles, is_node_file};
-use crate::replica::rdb_save::RdbDirectory;
+use crate::import::source::OpenFiles;
 
 /// The marker file that exists in the data directory during an import.
 pub const MARKER_FILE: &str = "import-under-way";
@@ -377,8 +380,11 @@ fn spawn_import(
             runtime.block_on(run_import(client_stream, files, import, restores_users))
         });
         // the node may have been stopped
-        let _ =
-            sender.send(imported.and_then(|stats| finish().map(|()| stats)).map_err(Into::into));
+        let _ = sender.send(
+            imported
+                .and_then(|stats| finish().map(|()| (stats.keys, stats.expired_keys)))
+                .map_err(Into::into),
+        );
     };
     let started = std::thread::Builder::new().name("steadfast-import".to_owned()).spawn(work);
     started.map_err(ImportError::Thread)?;

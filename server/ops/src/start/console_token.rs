@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::net::IpAddr;
 use std::path::Path;
 
-use crate::config::Config;
-use crate::private_files::{create_private_file, rename_durably, with_suffix};
+use steadfast_server::config::Config;
+use steadfast_server::private_files::{create_private_file, rename_durably, with_suffix};
 
 /// `launchpad` reads this file.
 const FILE_NAME: &str = "console-token";

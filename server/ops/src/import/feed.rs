@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use steadfast_core::state::load::LoadRoom;
+use steadfast_server::redis_format::RdbItem;
 use tokio::sync::mpsc;
 
 use super::ImportError;
-use crate::redis_format::RdbItem;
 
 /// Target size of a batch in bytes. The last step may exceed it.
 const BATCH_BYTES: usize = 256 << 10;

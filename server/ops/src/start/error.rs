@@ -3,12 +3,12 @@
 use std::io;
 
 use steadfast_replication::storage::StoreError;
+use steadfast_server::os::logging::format_date;
+use steadfast_server::redis_format::FilesError;
 use thiserror::Error;
 
 use super::MARKER_FILE;
 use crate::import::ImportError;
-use crate::os::logging::format_date;
-use crate::redis_format::FilesError;
 
 /// Startup errors that no other module reports.
 #[derive(Debug, Error)]

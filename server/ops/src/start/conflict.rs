@@ -12,17 +12,17 @@ use std::path::{Path, PathBuf};
 use steadfast_replication::ports::Disk;
 use steadfast_replication::shell::shell_word;
 use steadfast_replication::storage::{HistoryReader, Origin};
-
-use super::error::FirstStartError;
-use super::first_start::node_files;
-use crate::config::{Config, ImportMode};
-use crate::history::cluster_id;
-use crate::os::logging::format_date;
-use crate::private_files::{rename_durably, with_suffix};
-use crate::redis_format::{
+use steadfast_server::config::{Config, ImportMode};
+use steadfast_server::os::logging::format_date;
+use steadfast_server::private_files::{rename_durably, with_suffix};
+use steadfast_server::redis_format::{
     FileStatus, FilesError, KnownFiles, RedisFileNames, RedisFiles, cluster_of, is_from_save,
     written_at,
 };
+
+use super::error::FirstStartError;
+use super::first_start::node_files;
+use crate::history::cluster_id;
 
 /// A backup that was found under the name `dbfilename` gets this suffix and a number.
 const SET_ASIDE_SUFFIX: &str = ".not-loaded-";

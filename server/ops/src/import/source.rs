@@ -5,12 +5,13 @@ use std::io::{self, Read, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::TempFile;
+use steadfast_server::os::TempFile;
+use steadfast_server::redis_format::{ReadError, RedisFiles, ShardSlots, cluster_of, shard_of};
+
 use crate::import::ImportError;
 use crate::import::feed::{Batches, Feed, FeedError};
 use crate::import::files::FileReader;
 use crate::import::plan::{LoadPlan, PlanDetail, Selection};
-use crate::redis_format::{ReadError, RedisFiles, ShardSlots, cluster_of, shard_of};
 
 /// Runs `work` on a new thread, and returns the batches that it produces.
 ///

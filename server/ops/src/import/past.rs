@@ -14,6 +14,7 @@ use steadfast_core::state::Replicated;
 use steadfast_core::state::load::{
     ElementId, KeyId, KeyUsage, KeyUses, LaterWrite, LoadMode, elements_of, large_value_digests,
 };
+use steadfast_server::redis_format::{RdbEntry, RdbItem};
 
 use super::ImportError;
 use super::copier::Copier;
@@ -23,7 +24,6 @@ use super::metadata::Definition;
 use super::plan::{Everything, Pass, Selection};
 use super::report::{ImportStats, LeftOut};
 use super::status::TargetStatus;
-use crate::redis_format::{RdbEntry, RdbItem};
 
 /// Keeps a key that yields older than every later write, however long the restore takes.
 const MARGIN_SECONDS: u64 = 3600;

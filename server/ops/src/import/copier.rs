@@ -13,6 +13,9 @@ use steadfast_core::entry::FIRST_LEVEL;
 use steadfast_core::shard::{SlotSet, revision_at};
 use steadfast_core::state::load::LoadRoom;
 use steadfast_replication::ports::{LocalBoxFuture, Stream};
+use steadfast_server::commands::{is_known, syntax_error};
+use steadfast_server::errors::{NO_LOCAL_DISK, NO_PASSWORD_CONFIGURED};
+use steadfast_server::redis_format::{RdbEntry, RdbItem, convert_payload};
 use tokio::time::{Instant, sleep};
 
 use super::ImportError;
@@ -27,9 +30,6 @@ use super::report::{ImportStats, LeftOut, describe_key, display_key};
 use super::shard::{ShardFilter, SourceShards};
 use super::status::TargetStatus;
 use super::target::{Target, handle_error};
-use crate::commands::{find, is_known};
-use crate::errors::{NO_LOCAL_DISK, NO_PASSWORD_CONFIGURED};
-use crate::redis_format::{RdbEntry, RdbItem, convert_payload};
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often to ask whether another load has ended. Its tool may have been killed a moment ago.
@@ -702,7 +702,7 @@ impl Copier {
         let command_name = String::from_utf8_lossy(&name).into_owned();
         let argv: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         let example = argv.iter().take(2).map(|arg| display_key(arg)).collect::<Vec<_>>().join(" ");
-        if let Err(error) = find(&argv) {
+        if let Some(error) = syntax_error(&argv) {
             let text = String::from_utf8_lossy(error.text());
             let detail = if is_known(&argv) { format!(": {text}") } else { String::new() };
             self.stats.record_omitted(format!("{command_name} commands{detail}"), &example);

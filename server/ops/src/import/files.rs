@@ -4,13 +4,14 @@ use std::cell::RefCell;
 use std::io::{self, Read};
 use std::path::Path;
 
+use steadfast_server::redis_format::{
+    InputReader, RdbEntry, RdbItem, RdbReader, ReadError, RedisFiles, next_command,
+};
+
 use super::ImportError;
 use super::feed::ImportStep;
 use super::plan::{LoadPlan, PlanDetail, Planner, Selection};
 use super::report::ImportStats;
-use crate::redis_format::{
-    InputReader, RdbEntry, RdbItem, RdbReader, ReadError, RedisFiles, next_command,
-};
 
 /// Receives the steps. It can end the reading with [`ReadError::Stopped`].
 pub type OnStep<'a> = &'a mut dyn FnMut(ImportStep) -> Result<(), ReadError>;

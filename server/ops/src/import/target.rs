@@ -9,6 +9,7 @@ use std::time::Duration;
 use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::reply::Reply;
 use steadfast_replication::ports::Stream;
+use steadfast_server::resp::{encode_command, read_reply};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::time::{Instant, sleep_until};
 
@@ -17,7 +18,6 @@ use super::account::Account;
 use super::eviction::Effect;
 use super::keys::LoadCommand;
 use super::report::{ImportStats, display_key};
-use crate::resp::{encode_command, read_reply};
 
 /// Maximum total size of the commands in flight. A single command may exceed it.
 const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;

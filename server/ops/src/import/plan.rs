@@ -7,12 +7,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use steadfast_core::state::load::{KeyId, LoadMode, LoadRoom, SizeEstimator};
+use steadfast_server::redis_format::{RdbEntry, RdbItem};
 
 use super::ImportError;
 use super::metadata::{Argv, Definition, split_setting};
 use super::report::ImportStats;
 use super::status::TargetStatus;
-use crate::redis_format::{RdbEntry, RdbItem};
 
 /// Storing a larger element can need more memory than a full node has for one request.
 const ELEMENT_BYTES_MAX: usize = 2 << 20;

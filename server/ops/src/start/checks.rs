@@ -4,15 +4,15 @@ use std::net::ToSocketAddrs;
 
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::read_meta;
+use steadfast_server::config::Config;
 
 use super::error::StartError;
-use crate::config::Config;
 
 /// Two servers would acknowledge different writes, and each would overwrite files of the other.
 #[cfg(target_os = "linux")]
 pub(super) fn check_no_redis(config: &Config) -> Result<(), StartError> {
-    use crate::os::is_used_by_redis;
-    use crate::redis_format::RedisFiles;
+    use steadfast_server::os::is_used_by_redis;
+    use steadfast_server::redis_format::RedisFiles;
 
     let dir = std::path::Path::new(&config.dir);
     let files = RedisFiles::find_in(dir, &config.file_names()).ok().flatten();

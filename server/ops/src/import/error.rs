@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use steadfast_core::base::error::{Code, ReplyError};
+use steadfast_server::redis_format::ReadError;
 use thiserror::Error;
 
 use super::report::format_bytes;
-use crate::redis_format::ReadError;
 
 /// An error reading from the source or writing to the target node.
 #[derive(Debug, Error)]
@@ -31,8 +31,6 @@ pub enum ImportError {
     Primary { address: String, source: Box<dyn Error + Send + Sync> },
     #[error("cannot start a thread: {0}. Nothing was changed")]
     Thread(#[source] io::Error),
-    #[error("the import thread ended unexpectedly")]
-    ThreadEnded,
     #[error("lost the connection to the target node: {0}")]
     ConnectionLost(#[source] io::Error),
     #[error("the target node sent an invalid reply")]

@@ -18,9 +18,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steadfast_replication::api::{self, FencedError};
-use steadfast_replication::driver::OpenError;
-use steadfast_replication::node::NodeError;
 use steadfast_replication::ports::Disk;
 use steadfast_replication::storage::check_directory_format;
 use tokio::runtime::Builder;
@@ -30,23 +27,23 @@ pub use first_start::MARKER_FILE;
 
 use error::StartError;
 
-use crate::apply_tracker::ApplyTracker;
-use crate::config::{Config, ConsoleAccess, LoadedConfig, LogFormat, MemoryPlan, input_files};
-use crate::errors::RunError;
-use crate::event_loop::listeners::bind;
-use crate::http::{self, HttpRequests};
-use crate::import::InitialImport;
-use crate::lifecycle::FatalError;
-use crate::os::{
+use steadfast_server::apply_tracker::ApplyTracker;
+use steadfast_server::config::{
+    Config, ConsoleAccess, LoadedConfig, LogFormat, MemoryPlan, input_files,
+};
+use steadfast_server::http::{self, HttpRequests};
+use steadfast_server::os::{
     ClientNet, Credentials, FileDisk, NodeRuntime, NullDisk, PeerNet, PidFile, SpillingAllocator,
     SystemClock, SystemProcess, adjust_open_files_limit, daemonize, detect_memory_limit, drop_root,
     listen_tcp, logging, mark_unusual_requests, notify_parent, open_apply_record, prepare_as_root,
     random_seed, reap_orphans, restart_process, set_process_title, set_up_allocator,
     spawn_http_server, stop_signal,
 };
-use crate::private_files::make_directory_private;
-use crate::replica::rdb_save::RdbDirectory;
-use crate::run::{NodeDependencies, Placement, run};
+use steadfast_server::private_files::make_directory_private;
+use steadfast_server::replica::rdb_save::RdbDirectory;
+use steadfast_server::run::{
+    InitialImport, NodeDependencies, Placement, bind, needs_new_replay, run, was_removed,
+};
 
 /// A scrub interval long enough to disable scrubbing.
 const NEVER: Duration = Duration::from_hours(30 * 365 * 24);
@@ -136,30 +133,6 @@ pub fn serve(args: &[String], allocator: &SpillingAllocator) -> ExitCode {
 
 /// The exit code of a node that its cluster has removed. The Helm chart's `run-node.sh` reads it.
 const EXIT_REMOVED: u8 = 3;
-
-/// Returns whether the node has stopped, or cannot start, because its cluster has removed it.
-fn was_removed(error: &(dyn Error + 'static)) -> bool {
-    match error.downcast_ref() {
-        Some(RunError::Open(OpenError::Fenced(FencedError::Removed(_)))) => true,
-        Some(RunError::Fatal(fatal)) => matches!(
-            fatal.downcast_ref(),
-            Some(FatalError::Replication(api::FatalError::Fenced(FencedError::Removed(_))))
-        ),
-        _ => false,
-    }
-}
-
-/// Returns whether the node has stopped only because it must apply its log again.
-fn needs_new_replay(error: &(dyn Error + 'static)) -> bool {
-    let Some(RunError::Fatal(fatal)) = error.downcast_ref() else { return false };
-    matches!(
-        fatal.downcast_ref(),
-        Some(
-            FatalError::RanCancelledRequests { .. }
-                | FatalError::Replication(api::FatalError::Node(NodeError::HoldTimedOut(_)))
-        )
-    )
-}
 
 fn start(mut config: Config, allocator: &SpillingAllocator) -> Result<(), Box<dyn Error>> {
     hide_arguments(&config);

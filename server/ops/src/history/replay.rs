@@ -8,10 +8,10 @@ use steadfast_core::snapshot::SnapshotDecoder;
 use steadfast_core::state::load::RecordedWrite;
 use steadfast_replication::storage::{Salvage, StoreError};
 use steadfast_replication::types::{LogDigests, LogEntry};
+use steadfast_server::replica::FREED_KEYS_PER_STEP;
+use steadfast_server::replica::sandbox::LuaSandbox;
 
 use super::HistoryError;
-use crate::replica::FREED_KEYS_PER_STEP;
-use crate::replica::sandbox::LuaSandbox;
 
 /// Items that are read from disk one at a time.
 pub type Stream<'a, T> = Box<dyn Iterator<Item = Result<T, StoreError>> + 'a>;

@@ -15,14 +15,14 @@ use rustix::fs::{Access, access};
 use steadfast_replication::secret::ClusterSecret;
 use steadfast_replication::shell::shell_word;
 use steadfast_replication::storage::read_meta;
+use steadfast_server::config::input_files::{self, FileVersion};
+use steadfast_server::config::{Config, TlsSettings};
+use steadfast_server::os::{Credentials, FileDisk};
+use steadfast_server::ports::FileReport;
+use steadfast_server::private_files::parent_of;
+use steadfast_server::replica::rdb_save::RdbDirectory;
 
 use super::{MARKER_FILE, conflict};
-use crate::config::input_files::{self, FileVersion};
-use crate::config::{Config, TlsSettings};
-use crate::os::{Credentials, FileDisk};
-use crate::ports::FileReport;
-use crate::private_files::parent_of;
-use crate::replica::rdb_save::RdbDirectory;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a failed check is repeated, in case its cause was temporary.
