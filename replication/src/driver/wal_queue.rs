@@ -46,7 +46,11 @@ impl WalQueue {
     ///
     /// # Errors
     /// Fails if the writer's queue is full.
-    pub(super) fn submit(&mut self, request: LogRequest) -> Result<(), FatalError> {
+    pub(super) fn submit(&mut self, mut request: LogRequest) -> Result<(), FatalError> {
+        // An append carries the hint, which would otherwise wake the writer just before it.
+        if let LogRequest::Append { hard_state, .. } = &mut request {
+            *hard_state = hard_state.or(self.hint.take().map(|(_, hint)| hint));
+        }
         self.send_hint()?;
         self.send(request)
     }
@@ -87,6 +91,17 @@ mod tests {
         queue.send_hint().expect("the queue has capacity");
         queue.send_hint().expect("the queue has capacity");
         assert_eq!(drain(), ["2"]);
+        for (own, carried) in [(None, "2"), (Some(at(3)), "3")] {
+            queue.defer_hint(2, at(2));
+            let append = LogRequest::Append {
+                number: 3,
+                entries: Vec::new(),
+                hard_state: own,
+                must_sync: false,
+            };
+            queue.submit(append).expect("the queue has capacity");
+            assert_eq!(drain(), [carried]);
+        }
         queue.defer_hint(3, at(3));
         queue.submit(LogRequest::Close).expect("the queue has capacity");
         queue.defer_hint(4, at(4));

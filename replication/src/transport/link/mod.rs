@@ -49,6 +49,7 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The interval at which the driver learns that a frame is still arriving.
 const PARTIAL_FRAME_INTERVAL: Duration = Duration::from_millis(50);
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
+const PONG_BUFFER_BYTES: usize = 256;
 /// A stream that has carried nothing for this long gets a ping.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
 /// Other data also causes a pong, at most this often.
@@ -556,10 +557,12 @@ async fn send_loop<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
 
 /// Reads pongs and records their clock readings. Returns when the peer disconnects or times out.
 async fn read_pongs<S: AsyncRead + AsyncWrite>(
-    mut reader: ReadHalf<S>,
+    reader: ReadHalf<S>,
     echo_us: Arc<AtomicU64>,
     mut wait_max: Duration,
 ) {
+    // One read then gets a whole pong, and shows that no other follows.
+    let mut reader = BufReader::with_capacity(PONG_BUFFER_BYTES, reader);
     let mut incoming = FrameDecoder::default();
     while let Ok(pong) = incoming.step(&mut reader, FRAME_BYTES_MAX, wait_max).await {
         wait_max = IDLE_TIMEOUT;
