@@ -207,10 +207,7 @@ fn spawn_replication(
         spawn_thread("steadfast-snap", move || snapshots.run())?;
         spawn_thread("steadfast-sync", move || syncer.run())?;
         // The thread that syncs each write also writes it. Other modes would only pay for the hand-off.
-        if config.appendfsync == Fsync::Always
-            && !config.persistence.is_off()
-            && std::env::var_os("INLINE").is_none()
-        {
+        if config.appendfsync == Fsync::Always && !config.persistence.is_off() {
             spawn_thread("steadfast-log", move || writer.run())?;
         } else {
             offload_syncs()?;
