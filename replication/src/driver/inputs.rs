@@ -1,12 +1,14 @@
 //! The sources of the driver's inputs, and the order in which they are polled.
 
+use std::pin::Pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, Sleep, interval, sleep};
 
 use crate::api::DriverRequest;
+use crate::ports::Clock;
 use crate::storage::LogEvent;
 use crate::transport::PeerEvent;
 
@@ -16,6 +18,9 @@ pub(super) struct InputSources<'a> {
     requests: &'a mut mpsc::Receiver<DriverRequest>,
     peer_events: mpsc::Receiver<PeerEvent>,
     ticker: Interval,
+    /// The time that the node has asked for, on its own clock, and the timer for it.
+    flush_at: Option<Duration>,
+    flush_timer: Pin<Box<Option<Sleep>>>,
     /// Keeps the channel open for a node without peers.
     _events: mpsc::Sender<PeerEvent>,
 }
@@ -26,6 +31,7 @@ pub(super) enum DriverInput {
     Request(Option<DriverRequest>),
     Peer(PeerEvent),
     Tick,
+    FlushDue,
 }
 
 impl<'a> InputSources<'a> {
@@ -39,7 +45,16 @@ impl<'a> InputSources<'a> {
     ) -> Self {
         let mut ticker = interval(tick);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { log_done, requests, peer_events, ticker, _events: events }
+        let (flush_at, flush_timer) = (None, Box::pin(None));
+        Self { log_done, requests, peer_events, ticker, flush_at, flush_timer, _events: events }
+    }
+
+    /// Makes [`Self::next`] return by the time `at` of `clock`.
+    pub(super) fn set_flush_time(&mut self, at: Option<Duration>, clock: &dyn Clock) {
+        if std::mem::replace(&mut self.flush_at, at) != at {
+            // A timer that is only reset would still wake the thread at its old time.
+            self.flush_timer.set(at.map(|at| sleep(at.saturating_sub(clock.monotonic()))));
+        }
     }
 
     pub(super) async fn next(&mut self) -> DriverInput {
@@ -50,6 +65,11 @@ impl<'a> InputSources<'a> {
             message = self.requests.recv() => DriverInput::Request(message),
             Some(event) = self.peer_events.recv() => DriverInput::Peer(event),
             _ = self.ticker.tick() => DriverInput::Tick,
+            Some(()) = async { self.flush_timer.as_mut().as_pin_mut()?.await; Some(()) } => {
+                self.flush_timer.set(None);
+                self.flush_at = None; // the node's clock may be slower, and it then asks again
+                DriverInput::FlushDue
+            }
         }
     }
 

@@ -3,12 +3,14 @@
 
 use super::RunningDriver;
 use crate::api::DriverEvent;
+use crate::node::io::Input;
 use crate::types::Role;
 use crate::wire::{MatchIndex, MatchIndexReply, PeerFrame};
 
 impl RunningDriver {
     /// Handles a query from the event loop.
     pub(super) fn request_match_indexes(&mut self, query_id: u64) {
+        self.step(Input::ReplicasAwaited);
         let leader = self.node.raft().leader_id();
         if self.node.raft().role() == Role::Leader {
             let match_indexes = self.node.raft().match_indexes();
@@ -21,7 +23,8 @@ impl RunningDriver {
 
     /// Handles a query from a peer. If this node is not the leader, it sends nothing and the peer
     /// retries.
-    pub(super) fn send_match_indexes(&self, to: u64, query_id: u64) {
+    pub(super) fn send_match_indexes(&mut self, to: u64, query_id: u64) {
+        self.step(Input::ReplicasAwaited);
         let raft = self.node.raft();
         if raft.role() == Role::Leader {
             let members =

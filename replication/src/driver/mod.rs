@@ -247,29 +247,9 @@ impl Driver {
         };
         let state = self.restore.map(|chunks| (restored_index, chunks));
         running.outbound.begin(state, self.replay);
-        let mut sources =
+        let sources =
             InputSources::new(self.log_done, requests, peer_events, events, self.config.node.tick);
-        running.publish_members();
-        running.finish_iteration()?; // a sole voter becomes the leader immediately
-        while !running.stopped {
-            let first = sources.next().await;
-            running.handle_input(first)?;
-            let mut taken = 1;
-            while let Some(event) = sources.try_next() {
-                running.handle_input(event)?;
-                taken += 1;
-                if taken >= ITERATION_INPUTS_MAX {
-                    break;
-                }
-            }
-            if sources.tick_is_due() {
-                running.handle_input(DriverInput::Tick)?;
-            }
-            running.finish_iteration()?;
-            running.continue_shutdown()?;
-        }
-        running.outbound.finish().await;
-        Ok(())
+        Box::pin(running.run(sources)).await
     }
 
     fn start_node(&mut self) -> Result<Node, NodeError> {
@@ -336,6 +316,26 @@ impl Driver {
 }
 
 impl RunningDriver {
+    async fn run(mut self, mut sources: InputSources<'_>) -> Result<(), FatalError> {
+        self.publish_members();
+        self.finish_iteration()?; // a sole voter becomes the leader immediately
+        while !self.stopped {
+            sources.set_flush_time(self.node.flush_due_at(), &*self.clock);
+            let first = sources.next().await;
+            self.handle_input(first)?;
+            for event in std::iter::from_fn(|| sources.try_next()).take(ITERATION_INPUTS_MAX - 1) {
+                self.handle_input(event)?;
+            }
+            if sources.tick_is_due() {
+                self.handle_input(DriverInput::Tick)?;
+            }
+            self.finish_iteration()?;
+            self.continue_shutdown()?;
+        }
+        self.outbound.finish().await;
+        Ok(())
+    }
+
     fn step(&mut self, input: Input) {
         self.node.step(self.clock.monotonic(), self.clock.wall_us(), input);
     }
@@ -356,6 +356,7 @@ impl RunningDriver {
                     self.step(Input::TransferLeadership { to: None });
                 }
             }
+            DriverInput::FlushDue => {}
             DriverInput::Peer(event) => return self.handle_peer_event(event),
             DriverInput::Request(Some(message)) => return self.handle_request(message),
             DriverInput::Request(None) => self.stopped = true,

@@ -32,6 +32,15 @@ impl Commits {
         self.members.entry(peer).or_default().is_passive = is_passive;
     }
 
+    pub(super) fn is_member_passive(&self, peer: u64) -> bool {
+        self.members.get(&peer).is_some_and(|it| it.is_passive)
+    }
+
+    /// Returns whether a member has yet to learn of an entry that concerns its clients.
+    pub(super) fn is_urgent_for(&self, peer: u64) -> bool {
+        self.members.get(&peer).is_none_or(|it| it.told < self.urgent)
+    }
+
     pub(super) fn record_sent(&mut self, message: &Message) {
         if message.get_msg_type() == MessageType::MsgAppend {
             let last = message.index + message.entries.len() as u64;

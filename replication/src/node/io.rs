@@ -63,6 +63,8 @@ pub enum Input {
     Passive(bool),
     /// See `DriverRequest::AnnounceCommit`.
     AnnounceCommit,
+    /// A client has asked how far the members have stored the log, as `WAIT` does.
+    ReplicasAwaited,
     /// The state machine has applied up to `index`.
     Applied {
         /// The applied index.

@@ -8,7 +8,8 @@
 //!
 //! * The log: `ready` converts Raft's output to `Output`s, and `writes` waits for the disk.
 //!   `raft_log` is the log as Raft sees it, and `compaction` decides on snapshots.
-//!   `commits` tells the members that wait about a new commit index.
+//!   `commits` tells the members that wait about a new commit index, and `delayed_appends` lets the
+//!   others sleep.
 //! * Proposals: `outbox` resends a proposal, with the same number and bytes, until it is applied.
 //!   On the leader, `proposals` builds the entries, and `dedup` drops gaps and duplicates.
 //!   `liveness` logs which gateways are unreachable, and later that their sessions have expired.
@@ -29,6 +30,7 @@ mod compaction;
 mod config;
 mod consensus;
 pub(crate) mod dedup;
+mod delayed_appends;
 mod digest_check;
 mod election;
 mod empty_disks;
@@ -74,6 +76,7 @@ pub use error::{LostEntries, NodeError, RepeatedDivergence};
 use commits::Commits;
 use compaction::Compaction;
 use dedup::GatewaySessions;
+use delayed_appends::DelayedAppends;
 use digest_check::Checkpoints;
 use election::Elections;
 use empty_disks::EmptyDisks;
@@ -110,6 +113,7 @@ pub struct Node {
     /// A snapshot from the leader that Raft has accepted but not yet returned in a ready.
     received: Option<(SnapshotMeta, u64)>,
     commits: Commits,
+    delayed: DelayedAppends,
     outbox: Outbox,
     proposals: Proposals,
     reads: Reads,
@@ -146,6 +150,7 @@ impl Node {
             compaction: Compaction::new(raft.store().bytes() + replayed_bytes),
             received: None,
             commits: Commits::default(),
+            delayed: DelayedAppends::default(),
             outbox: Outbox::default(),
             proposals: Proposals::new(&raft),
             reads: Reads::new(&raft),
@@ -202,6 +207,7 @@ impl Node {
             Input::Read { round } => self.reads.begin_round(round),
             Input::Passive(is_passive) => self.set_passive(now, is_passive),
             Input::AnnounceCommit => self.commits.announce(raft),
+            Input::ReplicasAwaited => self.delayed.hurry(now),
             Input::TickRequested => proposals.request_tick(),
             Input::Applied { index, applied_sequence, registered } => {
                 raft.on_applied(index);
@@ -270,6 +276,7 @@ impl Node {
             Input::RejoinPersisted => raft.on_rejoin_persisted(),
             Input::Unreachable { peer } => {
                 self.elections.record_link(peer, false);
+                self.delayed.hurry(now);
                 self.checkpoints.forget_peer(peer);
                 peers.on_disconnected(peer);
                 liveness::log_reachability(raft, proposals, peers, &self.progress);
@@ -496,6 +503,10 @@ impl Node {
         }
         self.proposals.propose(&mut self.raft, &mut self.time, now);
         self.drain_readies(now, wall_us);
+        self.delayed.follow_commits(&self.raft, now);
+        if self.delayed.is_due(&self.raft, &self.commits, now) && !self.raft.is_stopped() {
+            self.send_delayed(now);
+        }
         // Only now is it known which appends have carried the commit index.
         self.commits.send(&mut self.raft);
         self.drain_readies(now, wall_us);
@@ -513,6 +524,11 @@ impl Node {
             self.ready(now);
             self.sync_role(now, wall_us);
         }
+    }
+
+    /// Returns the time by which [`Self::flush`] must run again, if the next tick may be too late.
+    pub fn flush_due_at(&self) -> Option<Duration> {
+        self.delayed.due_at(&self.raft)
     }
 
     /// Returns the next output, if any.

@@ -123,9 +123,26 @@ impl Node {
         }
     }
 
+    /// Emits a Raft message, unless it is an append that may wait.
+    pub(super) fn send(&mut self, now: Duration, message: eraftpb::Message) {
+        if let Some(message) = self.delayed.offer((&self.raft, &self.commits), now, message) {
+            if self.delayed.has_appends_for(message.to) {
+                self.send_delayed(now);
+            }
+            self.send_now(now, message);
+        }
+    }
+
+    pub(super) fn send_delayed(&mut self, now: Duration) {
+        // An append of an earlier term could carry the time of this node's next one.
+        let term = self.raft.is_leader().then(|| self.raft.term());
+        let appends = self.delayed.take().filter(|it| Some(it.term) == term);
+        appends.for_each(|append| self.send_now(now, append));
+    }
+
     /// Emits a Raft message. A leader's messages and all vote responses carry the sender's log
     /// time, so that the next leader can continue from that time.
-    pub(super) fn send(&mut self, now: Duration, message: eraftpb::Message) {
+    fn send_now(&mut self, now: Duration, message: eraftpb::Message) {
         let kind = message.get_msg_type();
         let time_sample = match kind {
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {

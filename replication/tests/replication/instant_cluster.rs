@@ -185,6 +185,36 @@ fn only_members_that_wait_learn_the_commit_index_before_the_heartbeat() {
     }
 }
 
+#[test]
+fn appends_for_the_member_that_no_commit_needs_wait_until_it_matters() {
+    for end in ["heartbeat", "stall", "wait", "failure", "client"] {
+        let (mut cluster, leader) = InstantCluster::new();
+        let followers = InstantCluster::others(leader);
+        followers.into_iter().for_each(|id| cluster.input(id, Input::Passive(true)));
+        (0..4).for_each(|_| cluster.input(leader, Input::TickRequested));
+        let last = cluster.node(leader).raft().commit_index();
+        let lags = |it: &InstantCluster, id| it.node(id).raft().last_index() < last;
+        let (lagging, stored): (Vec<u64>, _) =
+            followers.iter().partition(|id| lags(&cluster, **id));
+        let ([third], [partner]) = (&lagging[..], &stored[..]) else { panic!("{lagging:?} lag") };
+        match end {
+            "heartbeat" => cluster.tick(2),
+            "stall" => {
+                assert_eq!(cluster.node(leader).flush_due_at(), None);
+                cluster.nodes.remove(partner);
+                cluster.input(leader, Input::TickRequested);
+                cluster.now = cluster.node(leader).flush_due_at().expect("appends are waiting");
+                cluster.input(leader, Input::FreeBytes(u64::MAX));
+                assert_eq!(cluster.node(leader).raft().commit_index(), last + 1);
+            }
+            "wait" => cluster.input(leader, Input::ReplicasAwaited),
+            "failure" => cluster.input(leader, Input::Unreachable { peer: *partner }),
+            _ => cluster.input(*third, Input::Passive(false)),
+        }
+        assert!(!lags(&cluster, *third), "{end}");
+    }
+}
+
 /// The removal would leave two voters, one of which has lost its log, so the cluster could not
 /// elect a new leader.
 #[test]
