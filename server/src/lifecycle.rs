@@ -95,7 +95,7 @@ pub(crate) enum FatalError {
 enum Shutdown {
     #[default]
     None,
-    /// The event loop begins the shutdown at its next flush.
+    /// The event loop begins the shutdown in its next turn.
     Requested,
     /// Until this time, open connections can still run the commands that do not block.
     Finishing { until: Duration },

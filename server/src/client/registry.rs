@@ -108,7 +108,7 @@ impl Clients {
         self.by_id.remove(&id)
     }
 
-    /// Records a disconnected client. The next flush removes its subscriptions and cancels its
+    /// Records a disconnected client. The next turn removes its subscriptions and cancels its
     /// blocked command.
     pub(crate) fn mark_disconnected(&mut self, client: Rc<Client>) {
         self.disconnected.get_mut().push(client);

@@ -147,7 +147,7 @@ impl Frontend {
             || client.may_run_load()
             || client.has_suspended_scripts()
         {
-            // Leave the cleanup to the next flush. This code also runs while a simulated host is
+            // Leave the cleanup to the next turn. This code also runs while a simulated host is
             // being torn down, when the clock cannot be read.
             self.clients.mark_disconnected(client);
             self.env.wake();

@@ -7,7 +7,7 @@ use steadfast_core::state::local::tracking::TrackedKeys;
 use super::{InvalidationContext, Tracking};
 use crate::client::CoreSpec;
 
-/// Maximum number of keys evicted or freed per event loop iteration.
+/// Maximum number of keys evicted or freed per step.
 const KEYS_PER_STEP: usize = 1000;
 
 /// Maximum memory of the table, regardless of the configured key limit.
@@ -50,7 +50,7 @@ impl Tracking {
         }
     }
 
-    /// Records the keys that a logged request has read. The next flush enforces the limits of the
+    /// Records the keys that a logged request has read. A background job enforces the limits of the
     /// table.
     pub(crate) fn record_applied(&mut self, client: u64, keys: &[Arc<[u8]>]) {
         if self.is_tracking(client) {

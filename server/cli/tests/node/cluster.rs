@@ -22,6 +22,33 @@ fn long_clients_of_survivors_see_no_error_when_the_leader_dies() {
     kill_leader_under_load(20);
 }
 
+/// The third node is down, so each commit needs the log of the busy node. The script never ends by itself.
+#[test]
+fn long_read_on_one_node_does_not_stop_the_other() {
+    let flags = ["--busy-reply-threshold", "10", "--script-instructions-max", "1000000000000"];
+    let mut cluster = Cluster::start(&flags);
+    cluster.nodes.iter().for_each(|node| drop(node.client()));
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    cluster.nodes[(leader + 2) % 3].kill();
+    for (busy, other) in [(leader, follower), (follower, leader)] {
+        let [mut reader, mut killer, mut writer] =
+            [busy, busy, other].map(|at| cluster.nodes[at].client());
+        thread::scope(|scope| {
+            let script = scope.spawn(move || reader.call(&["EVAL_RO", "while true do end", "0"]));
+            wait_for("the script runs", || {
+                query(&mut killer, "PING").contains("BUSY").then_some(())
+            });
+            for count in 1..=100 {
+                assert_eq!(query(&mut writer, &format!("INCR {busy}")), count.to_string());
+                assert_eq!(query(&mut writer, &format!("GET {busy}")), count.to_string());
+            }
+            assert_eq!(query(&mut killer, "SCRIPT KILL"), "OK");
+            drop(script.join());
+        });
+    }
+}
+
 /// Kills the leader repeatedly under load. Clients of surviving nodes get no error, and their
 /// counters equal the number of acknowledged increments. The killed node's counter may also include
 /// increments with an unknown outcome.

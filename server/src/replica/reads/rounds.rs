@@ -1,7 +1,7 @@
 //! Queues of reads that are waiting for a read index, for the state to reach that index, or for a
 //! tick.
 //!
-//! One round trip to the quorum serves all reads of an event loop iteration. Reads that arrive
+//! One round trip to the quorum serves all reads of a turn of the event loop. Reads that arrive
 //! while a round is in flight wait for the next one, because a round is valid only for reads that
 //! were invoked before it began.
 //!
