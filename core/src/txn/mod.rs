@@ -828,6 +828,7 @@ impl<'a> Txn<'a> {
             load::interrupt_in(self, db);
             self.state.local.writes.push_for_replay(|| RecordedWrite::Emptied(Some(db)));
         }
+        self.state.local.writes.push_for_replay(|| RecordedWrite::Swapped);
         swap_databases(self.state, one, other);
     }
 

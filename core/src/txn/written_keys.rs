@@ -101,11 +101,32 @@ impl FinishedCommand<'_> {
             "ZADD" if has_option(b"GT") || has_option(b"LT") => {
                 KeyUses::COUNTS | KeyUses::SETS_VALUES
             }
+            "INCREX" if self.is_plain_increment() => KeyUses::COUNTS,
             "ZADD" if has_option(b"INCR") => KeyUses::COUNTS,
             _ if effect != LaterWrite::Named || changes_ttl => KeyUses::empty(),
-            _ if flags.contains(KeyFlags::DELETE) => KeyUses::empty(),
+            // Removing some elements leaves the others as they are.
+            _ if flags.contains(KeyFlags::DELETE)
+                && !spec.categories.contains(Categories::STRING) =>
+            {
+                KeyUses::empty()
+            }
             _ => KeyUses::SETS_VALUES,
         }
+    }
+
+    /// Returns whether `INCREX` has no bounds and no expiry.
+    fn is_plain_increment(&self) -> bool {
+        let is_amount =
+            |option: &[u8]| option.get(..2).is_some_and(|it| it.eq_ignore_ascii_case(b"BY"));
+        self.argv.len() <= 4 && self.argv.get(2).is_none_or(|it| is_amount(it))
+    }
+
+    /// Returns whether `HSETEX` gives its fields a deadline.
+    fn sets_expiring_fields(&self) -> bool {
+        let mut options =
+            self.argv[2..].iter().take_while(|it| !it.eq_ignore_ascii_case(b"FIELDS"));
+        let names = [&b"EX"[..], b"PX", b"EXAT", b"PXAT"];
+        options.any(|option| names.iter().any(|name| option.eq_ignore_ascii_case(name)))
     }
 
     /// Returns the name and the arguments of the `EXPIRE` command that sets the same deadline as this
@@ -147,7 +168,9 @@ impl FinishedCommand<'_> {
             "XACKDEL" => counted(3, "IDS"),
             "HGETDEL" => counted(2, "FIELDS"),
             // The old value must not come back when the later one expires.
-            "HSETEX" if self.count() == Some(1) => counted(2, "FIELDS"),
+            "HSETEX" if self.count() == Some(1) && self.sets_expiring_fields() => {
+                counted(2, "FIELDS")
+            }
             "LREM" => {
                 let wanted = parse_int(argv[2]).map_or(0, i64::unsigned_abs);
                 let missed = wanted.saturating_sub(self.count().unwrap_or(0));

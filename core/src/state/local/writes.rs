@@ -95,6 +95,8 @@ pub enum RecordedWrite {
     Evicted(KeyId),
     /// This database was flushed or swapped, or all were flushed.
     Emptied(Option<usize>),
+    /// Two databases were swapped.
+    Swapped,
 }
 
 /// The effects that have not been rolled back.

@@ -80,7 +80,9 @@ impl LaterWrites {
                 self.load = LoadKind::UndoesThisFlush;
             }
             (RecordedWrite::Undoing(_), _) => self.load = LoadKind::Adds,
-            (RecordedWrite::Loaded(_), LoadKind::Adds) => self.may_hide_values = true,
+            (RecordedWrite::Loaded(_), LoadKind::Adds) | (RecordedWrite::Swapped, _) => {
+                self.may_hide_values = true;
+            }
             (RecordedWrite::Loaded(key), LoadKind::Overwrites) => {
                 self.add(RecordedWrite::Key(key, LaterWrite::Deleted.into()));
             }
@@ -101,8 +103,8 @@ impl LaterWrites {
         self.removed.extend(std::mem::take(&mut self.removed_in_load));
     }
 
-    /// Returns whether a key can have got a value that no known write explains, in a gap or from another
-    /// load. A counter has then not necessarily started again at 0.
+    /// Returns whether a key can have got a value that no known write explains, in a gap, by a swap or
+    /// from another load. A counter has then not necessarily started again at 0.
     pub(super) const fn may_hide_values(&self) -> bool {
         self.may_hide_values
     }
