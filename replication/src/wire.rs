@@ -249,6 +249,9 @@ pub struct PeerFrame {
     /// The sender's periodic description of itself.
     #[prost(message, optional, boxed, tag = "31")]
     pub summary: Option<Box<NodeSummary>>,
+    /// Asks the leader to send its commit index to the passive members too.
+    #[prost(bool, tag = "32")]
+    pub announce_commit: bool,
 }
 
 /// A request for the disk space that a node's proposals will need.

@@ -265,10 +265,10 @@ def thread_switches(nodes):
 
 def lone_writes(nodes, leader, count=2000, rate=400):
     with contextlib.closing(Client(leader.port)) as client:
-        before = thread_switches(nodes)
-        for _ in range(count):
+        before, began = thread_switches(nodes), monotonic()
+        for number in range(1, count + 1):
             assert client.call("INCR", "lone").startswith(":")
-            time.sleep(1 / rate)
+            time.sleep(max(0, began + number / rate - monotonic()))
         return {"thread switches": (thread_switches(nodes) - before) / count}
 
 
@@ -284,7 +284,7 @@ def three(options):
         for role, node in (("leader", leader), ("follower", follower)):
             yield f"on the {role}", "steadfast", Load(node, values, options.rate).steady(options.seconds)
             assert info(leader, "raft_role") == "leader", "the leader changed during the measurement: run it again"
-        time.sleep(2)  # until the follower has noticed that its clients are gone
+        time.sleep(3)  # until the follower has noticed that its clients are gone
         yield "lone write", "steadfast", lone_writes(nodes, leader)
 
 

@@ -15,12 +15,12 @@ pub(crate) enum FatalError {
     #[error(transparent)]
     Replication(#[from] steadfast_replication::api::FatalError),
     #[error(
-        "the replication thread is no longer accepting requests. Every acknowledged write is in \
+        "the Raft driver is no longer accepting requests. Every acknowledged write is in \
          the log. Restart this node, and check its disk if this happens again."
     )]
     ReplicationOverloaded,
     #[error(
-        "the replication thread ended unexpectedly. Every acknowledged write is in the log. \
+        "the Raft driver ended unexpectedly. Every acknowledged write is in the log. \
          Restart this node."
     )]
     ReplicationGone,

@@ -47,6 +47,7 @@ use commit_latency::CommitLatencyTracker;
 use history::HistoryState;
 use inbound::VoterWait;
 use inputs::{DriverInput, InputSources};
+use match_index::MatchQueries;
 use members::MembershipState;
 use outbound::EventQueue;
 use reservations::Reservations;
@@ -152,6 +153,7 @@ struct RunningDriver {
     outbound: EventQueue,
     status: Arc<Status>,
     commit_latency: CommitLatencyTracker,
+    match_queries: MatchQueries,
     reservations: Reservations,
     history: HistoryState,
     /// `None` once this node has stopped waiting for the voters to connect to it.
@@ -236,6 +238,7 @@ impl Driver {
             outbound: EventQueue::new(event_sender),
             status,
             commit_latency: CommitLatencyTracker::new(),
+            match_queries: MatchQueries::new(),
             reservations: Reservations::default(),
             history: HistoryState::new(self.config.log.history, self.recorded_index),
             snapshot_messages: BTreeMap::new(),
@@ -344,6 +347,8 @@ impl RunningDriver {
         match event {
             DriverInput::Tick => {
                 self.log.send_hint()?;
+                // A member may be down, and `WAIT` asks again.
+                self.match_queries.retain(|_, query| query.is_new());
                 self.step(Input::Tick);
                 self.publish_progress();
                 self.send_space_request()?;
@@ -374,50 +379,7 @@ impl RunningDriver {
             }
             // The log is closed, so handling the frame could not persist anything.
             PeerEvent::Frame { .. } if self.log.is_closed() => {}
-            PeerEvent::Frame { from, frame } => {
-                let time_sample = frame.time_sample();
-                if let Some(reading) = frame.clock_reading() {
-                    // must precede the vote in this frame, which may elect this node
-                    self.step(Input::PeerClock { from, reading });
-                }
-                if !frame.ops.is_empty() {
-                    self.step(Input::Forwarded { from, ops: frame.ops });
-                }
-                if let Some(report) = frame.checkpoint.and_then(StateDigest::report) {
-                    self.step(Input::PeerState { from, report });
-                }
-                if let Some(report) = frame.progress {
-                    self.step(Input::PeerProgress(from, report));
-                }
-                if let Some(summary) = frame.summary {
-                    self.status.record_backup(summary.last_backup_ms, self.clock.wall_ms());
-                    self.status.set_peer_summary(from, summary.text);
-                }
-                if let Some(hold) = frame.hold {
-                    self.step(Input::PeerHold(from, hold.into()));
-                }
-                if frame.rejoin_incarnation > 0 && self.may_handle_rejoin_request(from) {
-                    self.step(Input::RejoinRequest { from, incarnation: frame.rejoin_incarnation });
-                }
-                if frame.match_index_query > 0 {
-                    self.send_match_indexes(from, frame.match_index_query);
-                }
-                if let Some(reply) = frame.match_indexes {
-                    self.handle_match_indexes(reply);
-                }
-                if let Some(request) = frame.space_request {
-                    self.allocate_space(from, request)?;
-                }
-                if let Some(reply) = frame.space_reply {
-                    self.on_space_reply(from, reply);
-                }
-                if let Some(rejoin_reply) = frame.rejoin_reply {
-                    self.step(Input::RejoinReply { from, message: rejoin_reply });
-                }
-                if let Some(message) = frame.raft {
-                    self.step(Input::Peer { message, time_sample });
-                }
-            }
+            PeerEvent::Frame { from, frame } => return self.handle_frame(from, frame),
             PeerEvent::Input(input) => self.step(input),
             PeerEvent::Handshake { peer, incarnation, level, capacity_bytes, shard } => {
                 self.check_new_member(peer, capacity_bytes, &shard);
@@ -442,6 +404,62 @@ impl RunningDriver {
         Ok(())
     }
 
+    fn handle_frame(&mut self, from: u64, frame: PeerFrame) -> Result<(), FatalError> {
+        let time_sample = frame.time_sample();
+        if let Some(reading) = frame.clock_reading() {
+            // must precede the vote in this frame, which may elect this node
+            self.step(Input::PeerClock { from, reading });
+        }
+        if !frame.ops.is_empty() {
+            self.step(Input::Forwarded { from, ops: frame.ops });
+        }
+        if let Some(report) = frame.checkpoint.and_then(StateDigest::report) {
+            self.step(Input::PeerState { from, report });
+        }
+        if let Some(report) = frame.progress {
+            self.step(Input::PeerProgress(from, report));
+        }
+        if let Some(summary) = frame.summary {
+            self.status.record_backup(summary.last_backup_ms, self.clock.wall_ms());
+            self.status.set_peer_summary(from, summary.text);
+        }
+        if let Some(hold) = frame.hold {
+            self.step(Input::PeerHold(from, hold.into()));
+        }
+        if frame.rejoin_incarnation > 0 && self.may_handle_rejoin_request(from) {
+            self.step(Input::RejoinRequest { from, incarnation: frame.rejoin_incarnation });
+        }
+        if frame.match_index_query > 0 {
+            self.begin_match_query(from, frame.match_index_query);
+        }
+        if frame.announce_commit {
+            self.step(Input::AnnounceCommit);
+        }
+        if let Some(reply) = frame.match_indexes {
+            self.handle_match_indexes(reply);
+        }
+        if let Some(request) = frame.space_request {
+            self.allocate_space(from, request)?;
+        }
+        if let Some(reply) = frame.space_reply {
+            self.on_space_reply(from, reply);
+        }
+        if let Some(rejoin_reply) = frame.rejoin_reply {
+            self.step(Input::RejoinReply { from, message: rejoin_reply });
+        }
+        if let Some(message) = frame.raft {
+            self.step(Input::Peer { message, time_sample });
+        }
+        Ok(())
+    }
+
+    /// A follower asks the leader, whose own event loop may be busy with a long read.
+    fn announce_commit(&mut self) {
+        self.step(Input::AnnounceCommit);
+        let frame = PeerFrame { announce_commit: true, ..PeerFrame::default() };
+        self.links.send(self.node.raft().leader_id(), &frame);
+    }
+
     fn handle_request(&mut self, message: DriverRequest) -> Result<(), FatalError> {
         match message {
             DriverRequest::Proposal { sequence, op } => {
@@ -450,7 +468,7 @@ impl RunningDriver {
             }
             DriverRequest::Read { round } => self.step(Input::Read { round }),
             DriverRequest::SetPassive(is_passive) => self.step(Input::Passive(is_passive)),
-            DriverRequest::AnnounceCommit => self.step(Input::AnnounceCommit),
+            DriverRequest::AnnounceCommit => self.announce_commit(),
             DriverRequest::Tick => self.step(Input::TickRequested),
             DriverRequest::MatchIndexes { query_id } => self.request_match_indexes(query_id),
             DriverRequest::Sync { index } => self.log.submit(LogRequest::Sync { index })?,
@@ -624,6 +642,7 @@ impl RunningDriver {
         if self.publish() {
             self.emit(DriverEvent::StatusChanged);
         }
+        self.answer_match_queries();
         self.sync_members()?;
         while let Some(output) = self.node.poll() {
             self.execute_output(output)?;

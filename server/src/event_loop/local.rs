@@ -173,6 +173,7 @@ impl EventLoop {
                 reply
             }),
         };
+        self.check_passive_for(client);
         (reply.unwrap_or_else(Reply::Error), closing)
     }
 

@@ -102,6 +102,8 @@ pub(crate) struct EventLoop {
     redirects: Redirects,
     /// Whether the next tick may be too late for the deadline of a new command.
     is_timer_idle: bool,
+    /// Whether a client has waited for entries since the last check of the connections (`passive.rs`).
+    has_awaited_entries: bool,
     connections_checked_at: Duration,
     announced: Announced,
     health_log: HealthLog,
@@ -135,6 +137,7 @@ impl EventLoop {
             sharding: None,
             redirects: Redirects::default(),
             is_timer_idle: false,
+            has_awaited_entries: false,
             connections_checked_at: now,
             announced: None,
             health_log: HealthLog::default(),

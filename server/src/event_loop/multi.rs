@@ -255,7 +255,8 @@ impl EventLoop {
             });
             // The requests of one proposal would still be applied together.
             if self.replica.may_send_proposals(&self.front) {
-                self.replica.send_proposals(&self.front.env);
+                self.replica.number_waiting_requests(&self.front.env);
+                self.replica.send_numbered();
             }
         }
     }

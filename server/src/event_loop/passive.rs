@@ -9,15 +9,28 @@ impl EventLoop {
     /// Makes the node active before a request leaves. Cheap enough for each turn.
     #[inline]
     pub(super) fn check_passive(&mut self) {
-        if self.replica.is_passive() && self.awaits_entries() {
-            self.replica.set_passive(false);
+        if !self.has_awaited_entries && self.awaits_entries() {
+            self.become_active();
         }
     }
 
-    /// Looks at all connections, so it runs only at intervals.
+    /// Like [`Self::check_passive`], after a node-local command of `client`.
+    pub(super) fn check_passive_for(&mut self, client: &Client) {
+        if !self.has_awaited_entries && (follows_log(client) || self.awaits_entries()) {
+            self.become_active();
+        }
+    }
+
+    fn become_active(&mut self) {
+        self.has_awaited_entries = true;
+        self.replica.set_passive(false);
+    }
+
+    /// Makes the node passive if nothing has waited since the last call. It looks at all connections.
     pub(super) fn update_passive(&mut self) {
-        let is_awaited =
-            self.awaits_entries() || self.front.clients.iter().any(|it| follows_log(it));
+        let is_awaited = std::mem::take(&mut self.has_awaited_entries)
+            || self.awaits_entries()
+            || self.front.clients.iter().any(|it| follows_log(it));
         self.replica.set_passive(!is_awaited && !self.replica.is_sole_voter());
     }
 

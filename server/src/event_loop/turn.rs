@@ -9,8 +9,8 @@
 //! 3. **Upkeep**, with one call for each feature.
 //! 4. **Propose** the requests that are waiting, if the rule in `batch.rs` lets them leave.
 //!
-//! One step of one background job follows (`jobs.rs`). A turn that only a new write has caused skips the
-//! first three phases.
+//! One step of one background job follows (`jobs.rs`). Without an event or a tick, as for a new write,
+//! a turn has only the last phase.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};

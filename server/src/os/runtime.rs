@@ -25,7 +25,9 @@ use crate::errors::RunError;
 /// How often the standby thread looks at the event loop. Replication can stand still for this long.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// The standby thread takes over if a step that it has found is still running after this time.
-const LONG_STEP: Duration = Duration::from_millis(2);
+const LONG_STEP: Duration = Duration::from_millis(5);
+/// Long steps often come in a row, so this many checks follow a takeover without a pause.
+const QUICK_CHECKS: u32 = 10;
 
 thread_local! {
     static IS_IN_STEP: Cell<bool> = const { Cell::new(false) };
@@ -170,17 +172,21 @@ impl NodeRuntime {
 
     fn stand_by(&self) -> ! {
         let shared = &*self.shared;
+        let mut quick_checks = 0_u32;
         loop {
-            thread::sleep(CHECK_EVERY);
+            if quick_checks == 0 {
+                thread::sleep(CHECK_EVERY);
+            }
             let step = shared.steps.load(SeqCst);
-            let has_ended = || shared.steps.load(SeqCst) != step;
-            if step.is_multiple_of(2) {
+            let (is_in_step, has_ended) = (step % 2 == 1, || shared.steps.load(SeqCst) != step);
+            if is_in_step || quick_checks > 0 {
+                thread::sleep(LONG_STEP);
+            }
+            quick_checks = quick_checks.saturating_sub(1);
+            if !is_in_step || has_ended() {
                 continue;
             }
-            thread::sleep(LONG_STEP);
-            if has_ended() {
-                continue;
-            }
+            quick_checks = QUICK_CHECKS;
             shared.is_taken_over.store(true, SeqCst);
             self.runtime.block_on(poll_fn(|context| {
                 shared.standby.register(context.waker());

@@ -177,17 +177,13 @@ impl Replica {
         self.raft.send_control_requests(config);
     }
 
-    pub(crate) const fn is_passive(&self) -> bool {
-        self.raft.is_passive
-    }
-
     pub(crate) fn set_passive(&mut self, is_passive: bool) {
         if std::mem::replace(&mut self.raft.is_passive, is_passive) != is_passive {
             self.raft.send(DriverRequest::SetPassive(is_passive));
         }
     }
 
-    /// On the leader, makes all members apply the committed entries now.
+    /// Makes all members apply the committed entries now.
     pub(crate) fn announce_commit(&mut self) {
         self.raft.send(DriverRequest::AnnounceCommit);
     }

@@ -1,4 +1,4 @@
-"""A slow command delays other commands but does not cause an election, because Raft runs in its own threads."""
+"""A slow command delays other commands but does not cause an election, because a standby thread takes over Raft."""
 
 import contextlib
 import math

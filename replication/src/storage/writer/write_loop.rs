@@ -217,7 +217,7 @@ impl LogWriter {
         };
         if keep_running && self.due().is_some_and(|due| due <= Instant::now()) {
             self.run_due_work().await?;
-            // On a single node, the event loop shares this thread. Yield, because background steps
+            // The event loop may share this thread. Yield, because background steps
             // may otherwise run back to back.
             tokio::task::yield_now().await;
         }
