@@ -128,6 +128,7 @@ impl InstantCluster {
                     other => self.other_outputs.push(other),
                 }
             }
+            follow_ups.sort_by_key(|(to, _)| *to != id); // a disk is faster than the network
             inputs.extend(follow_ups.into_iter().rev());
         }
     }

@@ -22,10 +22,10 @@ fn long_clients_of_survivors_see_no_error_when_the_leader_dies() {
     kill_leader_under_load(20);
 }
 
-/// The third node is down, so each commit needs the log of the busy node. The script never ends by itself.
+/// The third node is down, so each commit needs the log of the busy node. The script runs until it is killed.
 #[test]
 fn long_read_on_one_node_does_not_stop_the_other() {
-    let flags = ["--busy-reply-threshold", "10", "--script-instructions-max", "1000000000000"];
+    let flags = ["--busy-reply-threshold", "10", "--script-instructions-max", "50000000000"];
     let mut cluster = Cluster::start(&flags);
     cluster.nodes.iter().for_each(|node| drop(node.client()));
     let leader = cluster.leader();
