@@ -65,7 +65,7 @@ impl FinishedCommand<'_> {
             if spec.name == "MOVE" { LaterWrite::Named } else { LaterWrite::Read }
         } else if is_renamed || flags.contains(KeyFlags::OW) && is_also_source() {
             LaterWrite::MaybeDeleted // the old elements would have gone into the result
-        } else if flags.intersects(KeyFlags::RM | KeyFlags::OW) {
+        } else if flags.intersects(KeyFlags::RM | KeyFlags::OW) && !self.starts_counter() {
             LaterWrite::Deleted
         } else if flags.access().contains(KeyAccess::WRITE) {
             LaterWrite::Named
@@ -95,13 +95,14 @@ impl FinishedCommand<'_> {
             options.any(|it| it.eq_ignore_ascii_case(name))
         };
         uses | match spec.name {
-            "INCR" | "INCRBY" | "INCRBYFLOAT" | "DECR" | "DECRBY" | "HINCRBY" | "HINCRBYFLOAT"
-            | "ZINCRBY" => KeyUses::COUNTS,
+            "INCREX" if self.has_deadline_option() => KeyUses::COUNTS | KeyUses::CHANGES_TTL,
+            "INCR" | "INCREX" | "INCRBY" | "INCRBYFLOAT" | "DECR" | "DECRBY" | "HINCRBY"
+            | "HINCRBYFLOAT" | "ZINCRBY" => KeyUses::COUNTS,
             // The result depends on the old score, but is not a sum.
             "ZADD" if has_option(b"GT") || has_option(b"LT") => {
                 KeyUses::COUNTS | KeyUses::SETS_VALUES
             }
-            "INCREX" if self.is_plain_increment() => KeyUses::COUNTS,
+            _ if self.starts_counter() => KeyUses::COUNTS,
             "ZADD" if has_option(b"INCR") => KeyUses::COUNTS,
             _ if effect != LaterWrite::Named || changes_ttl => KeyUses::empty(),
             // Removing some elements leaves the others as they are.
@@ -114,15 +115,17 @@ impl FinishedCommand<'_> {
         }
     }
 
-    /// Returns whether `INCREX` has no bounds and no expiry.
-    fn is_plain_increment(&self) -> bool {
-        let is_amount =
-            |option: &[u8]| option.get(..2).is_some_and(|it| it.eq_ignore_ascii_case(b"BY"));
-        self.argv.len() <= 4 && self.argv.get(2).is_none_or(|it| is_amount(it))
+    /// Returns whether the command creates a missing counter at 0, which is the same as adding nothing.
+    fn starts_counter(&self) -> bool {
+        match (self.spec.name, self.argv) {
+            ("SETNX", [_, _, b"0"]) | ("HSETNX", [_, _, _, b"0"]) => true,
+            ("SET", [_, _, b"0", option]) => option.eq_ignore_ascii_case(b"NX"),
+            _ => false,
+        }
     }
 
-    /// Returns whether `HSETEX` gives its fields a deadline.
-    fn sets_expiring_fields(&self) -> bool {
+    /// Returns whether the options of `HSETEX` or `INCREX` have a deadline.
+    fn has_deadline_option(&self) -> bool {
         let mut options =
             self.argv[2..].iter().take_while(|it| !it.eq_ignore_ascii_case(b"FIELDS"));
         let names = [&b"EX"[..], b"PX", b"EXAT", b"PXAT"];
@@ -168,7 +171,7 @@ impl FinishedCommand<'_> {
             "XACKDEL" => counted(3, "IDS"),
             "HGETDEL" => counted(2, "FIELDS"),
             // The old value must not come back when the later one expires.
-            "HSETEX" if self.count() == Some(1) && self.sets_expiring_fields() => {
+            "HSETEX" if self.count() == Some(1) && self.has_deadline_option() => {
                 counted(2, "FIELDS")
             }
             "LREM" => {

@@ -491,17 +491,19 @@ fn undo_follows_what_scripts_and_transactions_have_done() {
 
 #[test]
 fn undo_adds_the_old_values_of_counters_once() {
-    let old = "MSET id 10 same 1 rebuilt 10 cost 0.5 used 9; HSET h a 1 b 5 c 1.5 d 7 name ann; ZADD z 5 a 1 b 3 c; SADD s ann bob";
+    let old = "MSET id 10 same 1 rebuilt 10 cost 0.5 used 9 nx 4 credit 7; HSET h a 1 b 5 c 1.5 d 7 name ann; ZADD z 5 a 1 b 3 c; \
+                 SADD s ann bob";
     let later = "INCR id; INCR same; SET rebuilt 10; INCR rebuilt; INCRBYFLOAT cost 0.25; HINCRBY h a 1; HINCRBY h b -2; \
                  HINCRBYFLOAT h c 1; HDEL h d; HINCRBY h d 1; ZINCRBY z 2 a; ZADD z CH INCR 1 b; SMOVE s banned ann; \
-                 INCREX id BYINT 2; INCR used; GETDEL used";
+                 INCREX id BYINT 2; INCR used; GETDEL used; SETNX nx 0; SET nx 0 NX; INCR nx; HSETNX h a 0; \
+                 INCREX credit BYINT -9 LBOUND 0";
     let (site, expected) = (Site::new(&[]), Site::new(&[]));
     site.run(&[old, "FLUSHALL", later].join("; "));
     expected.run(&[old, later].join("; "));
     for line in [UNDO, UNDO, "undo --merge * --dir"] {
         tool(&site.node, line, site.dir.path(), 0);
         for line in [
-            "MGET id same rebuilt cost used",
+            "MGET id same rebuilt cost used nx credit",
             "HMGET h a b c d name",
             "ZRANGE z 0 -1 WITHSCORES",
             "SMEMBERS s",

@@ -243,8 +243,10 @@ pub(super) fn conclude(
     let unmerged = stats.left_out.get(&LeftOut::Unmerged).map_or(0, |keys| keys.count);
     if unmerged > 0 {
         let advice = "To merge a key anyway, repeat `steadfast undo` with the same options and \
-                      --merge PATTERN. Fields then keep their later values. Values of different \
-                      types and streams with overlapping IDs cannot be merged";
+                      --merge PATTERN. A key that was only counted then gets the sum, again \
+                      in each run with --accept-gap. Otherwise fields keep their later values. \
+                      Different types, numbers without a valid sum and streams with overlapping \
+                      IDs cannot be merged";
         sentences.push(advice.to_owned());
     }
     if stats.left_out_count() > unmerged {
