@@ -1,9 +1,9 @@
 //! Collects the appends for a member that no commit needs, so that it wakes and syncs once for several.
 //!
-//! The leader's *partner* is the voter that has last committed an entry together with the
-//! leader's own sync. If the two are a majority, the appends for passive members (`commits.rs`) wait for the
-//! next heartbeat, or until Raft's window is full. They leave earlier if an entry stays uncommitted, so a
-//! stall of the two costs a write little. A write is still committed only on a majority.
+//! The leader's *partner* is the voter that has last committed an entry together with the leader's own sync.
+//! If the two are a majority, the appends for passive members (`commits.rs`) wait for the next heartbeat, or
+//! until Raft's window is full. They leave earlier if an entry stays uncommitted, so a stall of the two costs
+//! a write little. A write is still committed only on a majority.
 
 use std::time::Duration;
 

@@ -413,8 +413,7 @@ impl Node {
         }
     }
 
-    /// Sends the leader a response that acknowledges no entry. A heartbeat response would make Raft repeat its
-    /// append.
+    /// Sends the leader a response that acknowledges no entry. A heartbeat response would cause an append.
     fn show_presence(&mut self, now: Duration) {
         let (msg_type, from) = (MessageType::MsgAppendResponse, self.raft.id());
         let (to, term) = (self.raft.leader_id(), self.writes.durable_vote().0);

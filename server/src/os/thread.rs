@@ -28,7 +28,8 @@ pub(super) fn spawn_with<F: Future<Output = ()> + 'static>(
             Err(error) => return drop(sender.send(error)),
         };
         drop(sender);
-        runtime.block_on(async { work().await });
+        let _context = runtime.enter();
+        runtime.block_on(work());
     };
     std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(failed)?;
     receiver.recv().map_or(Ok(()), |error| Err(failed(error)))
