@@ -31,8 +31,9 @@ pub(super) struct BatchFacts {
     bytes: usize,
     /// On a sole voter: how far the log and the proposals in flight reach, and how far they are applied.
     sole_voter: Option<(Position, Position)>,
-    /// Whether more writes are likely to have reached the sockets, or to follow the replies of this turn.
-    may_grow: bool,
+    /// Whether the batch has several writes, or this turn has replies, which more writes can follow.
+    is_busy: bool,
+    may_poll: bool,
 }
 
 /// What the rule remembers of the waiting batch.
@@ -44,6 +45,8 @@ pub(super) struct Batch {
     bytes: usize,
     polls: usize,
     polls_until: Option<Duration>,
+    /// [`BatchFacts::is_busy`] of the last batch. The first write of the next one is then not alone for long.
+    follows_busy: bool,
 }
 
 impl Batch {
@@ -64,7 +67,11 @@ impl Batch {
             }
         }
         let has_grown = std::mem::replace(&mut self.bytes, facts.bytes) < facts.bytes;
-        if has_grown && facts.may_grow && self.polls < POLLS_MAX {
+        if has_grown
+            && facts.may_poll
+            && (facts.is_busy || self.follows_busy)
+            && self.polls < POLLS_MAX
+        {
             let now = now();
             if now <= *self.polls_until.get_or_insert(now + POLL_DELAY_MAX) {
                 self.polls += 1;
@@ -74,9 +81,10 @@ impl Batch {
         Departure::Now
     }
 
-    /// Begins the next batch, with the bytes that the limits have held back.
-    pub(super) fn restart(&mut self, bytes: usize) {
-        *self = Self { bytes, ..Self::default() };
+    /// Begins the batch after the one with `facts`, with the bytes that the limits have held back.
+    pub(super) fn restart(&mut self, facts: &BatchFacts, bytes: usize) {
+        let follows_busy = if facts.is_empty { self.follows_busy } else { facts.is_busy };
+        *self = Self { bytes, follows_busy, ..Self::default() };
     }
 }
 
@@ -92,10 +100,9 @@ impl EventLoop {
             is_empty: !proposals.has_waiting() && unsent_bytes.is_none(),
             bytes: proposals.waiting_bytes() + unsent_bytes.unwrap_or(0),
             sole_voter,
+            is_busy: proposals.waiting_count() + usize::from(has_replies) > 1,
             // Held replies would otherwise leave without the reply to their connection's write.
-            may_grow: proposals.waiting_count() + usize::from(has_replies) > 1
-                && self.front.clients.count() > 1
-                && !self.buffers.is_output_held(),
+            may_poll: self.front.clients.count() > 1 && !self.buffers.is_output_held(),
         }
     }
 }
@@ -105,7 +112,7 @@ mod tests {
     use super::*;
 
     fn facts(bytes: usize, sole_voter: Option<(Position, Position)>) -> BatchFacts {
-        BatchFacts { is_empty: false, bytes, sole_voter, may_grow: true }
+        BatchFacts { is_empty: false, bytes, sole_voter, is_busy: true, may_poll: true }
     }
 
     #[test]
@@ -121,10 +128,21 @@ mod tests {
     }
 
     #[test]
+    fn lone_write_waits_for_the_sockets_only_after_a_busy_batch() {
+        let (busy, mut batch) = (facts(1, None), Batch::default());
+        let lone = BatchFacts { is_busy: false, ..busy };
+        for (last, expected) in [(busy, Departure::AfterPoll), (lone, Departure::Now)] {
+            batch.restart(&last, 0);
+            batch.restart(&BatchFacts { is_empty: true, ..BatchFacts::default() }, 0);
+            assert_eq!(batch.departure(&lone, || Duration::ZERO), expected);
+        }
+    }
+
+    #[test]
     fn sole_voter_waits_only_for_what_was_in_flight_at_the_start() {
         let mut batch = Batch::default();
         let mut departure = |bytes, sent, applied| {
-            let facts = BatchFacts { may_grow: false, ..facts(bytes, Some((sent, applied))) };
+            let facts = BatchFacts { may_poll: false, ..facts(bytes, Some((sent, applied))) };
             batch.departure(&facts, || Duration::ZERO)
         };
         assert_eq!(departure(1, (5, 3), (4, 2)), Departure::AfterApply);

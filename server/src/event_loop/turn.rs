@@ -36,8 +36,23 @@ pub(crate) async fn run(event_loop: SharedEventLoop, events: mpsc::Receiver<Driv
     };
     loop {
         poll_fn(|context| turn.poll(&mut event_loop.borrow_mut(), context)).await;
-        yield_now().await; // the sockets are polled, and the connections run
+        yield_to_connections().await;
     }
+}
+
+/// Lets the sockets be polled, and the connections run that have become ready.
+pub(crate) async fn yield_to_connections() {
+    yield_now().await;
+    // A task that has yielded is queued before the poll (`os/runtime.rs`), so it must queue once more.
+    let mut is_queued = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut is_queued, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 struct Turn {
@@ -111,10 +126,11 @@ impl EventLoop {
         self.check_passive();
         self.replica.send_control_requests(self.front.env.config());
         self.replica.begin_read_round();
-        let departure = batch.departure(&self.batch_facts(has_replies), || self.front.env.now());
+        let facts = self.batch_facts(has_replies);
+        let departure = batch.departure(&facts, || self.front.env.now());
         if departure == Departure::Now {
             self.send_batch();
-            batch.restart(self.replica.proposals().waiting_bytes());
+            batch.restart(&facts, self.replica.proposals().waiting_bytes());
         }
         if departure != Departure::AfterPoll {
             self.buffers.end_hold();

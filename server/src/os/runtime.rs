@@ -222,6 +222,7 @@ mod tests {
     use tokio::task::spawn_local;
 
     use super::*;
+    use crate::event_loop::turn::yield_to_connections;
 
     /// Each step blocks until the driver has answered, which needs its channel and its timer.
     #[test]
@@ -250,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn task_that_yields_lets_the_sockets_be_polled() {
+    fn turn_that_yields_runs_after_the_sockets_that_are_ready() {
         let main = async {
             let (near, mut far) = UnixStream::pair().unwrap();
             let events = Rc::new(RefCell::new(Vec::new()));
@@ -261,9 +262,7 @@ mod tests {
             });
             near.writable().await.unwrap();
             near.try_write(&[7]).unwrap();
-            for _ in 0..2 {
-                yield_now().await;
-            }
+            yield_to_connections().await;
             assert_eq!(*events.borrow(), [7]);
         };
         NodeRuntime::new().unwrap().block_on(main).unwrap();
