@@ -161,6 +161,8 @@ pub trait Observer {
     fn payload_to_apply<'p>(&self, _index: u64, payload: &'p [u8]) -> Cow<'p, [u8]> {
         Cow::Borrowed(payload)
     }
+    /// The entry that is being applied has named this key for eviction, and the key stays.
+    fn victim_spared(&self, _key: &[u8]) {}
     /// An entry was applied.
     fn applied(&self, _index: u64, _term: u64, _payload: &[u8], _machine: &StateMachine) {}
     /// The log has cancelled this many requests, which the node had skipped while on hold.

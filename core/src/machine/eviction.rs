@@ -144,6 +144,8 @@ pub(super) fn evict(state: &mut State, victims: &KeyList, sink: &mut dyn Sink) -
                 sink.evicted_during_load(loader, db, key);
             }
             evicted += 1;
+        } else {
+            sink.victim_spared(key);
         }
     }
     state.commit();

@@ -180,6 +180,8 @@ pub trait Sink {
     }
     /// Reports a key that is evicted while `loader`, a client of any gateway, is running a load.
     fn evicted_during_load(&mut self, _loader: Subscriber, _db: usize, _key: &[u8]) {}
+    /// Reports a key that the leader has chosen for eviction, and that stays.
+    fn victim_spared(&mut self, _key: &[u8]) {}
     /// Called when a client of any gateway runs `ACL LOAD`, or may have run it on another shard.
     fn acl_file_loaded(&mut self) {}
     /// Called when the local gateway's proposal `sequence` has been applied. If the proposal

@@ -670,6 +670,10 @@ impl Sink for ClientSink<'_, '_> {
         }
     }
 
+    fn victim_spared(&mut self, key: &[u8]) {
+        self.observer.victim_spared(key);
+    }
+
     fn acl_file_loaded(&mut self) {
         self.users.is_file_loaded = true;
     }

@@ -43,6 +43,8 @@ pub struct LogRecord {
     pub applied_at: Duration,
     /// What the model needs to follow a move of slots in this entry.
     pub moves: MoveInputs,
+    /// The victims of this entry's eviction that the node has spared.
+    pub spared: Vec<Vec<u8>>,
 }
 
 impl LogRecord {
@@ -56,6 +58,7 @@ impl LogRecord {
         index: u64,
     ) -> Result<Vec<ExecutedRequest>, EntryError> {
         model.set_move_inputs(self.moves.clone());
+        model.set_spared_victims(self.spared.clone());
         model.apply(index, &self.payload, self.revision)
     }
 }
@@ -217,6 +220,8 @@ pub struct NodeObserver {
     ran_cancelled: Cell<bool>,
     /// The memory limit after the last entry.
     memory_limit: Cell<u64>,
+    /// See [`LogRecord::spared`].
+    spared: RefCell<Vec<Vec<u8>>>,
 }
 
 impl NodeObserver {
@@ -230,6 +235,7 @@ impl NodeObserver {
             skipped: RefCell::default(),
             ran_cancelled: Cell::new(false),
             memory_limit: Cell::new(0),
+            spared: RefCell::default(),
         }
     }
 
@@ -341,6 +347,11 @@ impl Observer for NodeObserver {
         altered.map_or(Cow::Borrowed(payload), Cow::Owned)
     }
 
+    fn victim_spared(&self, key: &[u8]) {
+        let _untracked = heap::untracked();
+        self.spared.borrow_mut().push(key.to_vec());
+    }
+
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
         let _untracked = heap::untracked();
         self.check_capacity(index, machine);
@@ -354,6 +365,7 @@ impl Observer for NodeObserver {
             revision: machine.revision(),
             applied_at: turmoil::sim_elapsed().unwrap_or_default(),
             moves: MoveInputs::default(),
+            spared: self.spared.take(),
         };
         self.observe_once(index, machine, &mut record);
         self.record_entry(index, record, &fake_gateways(machine));

@@ -198,6 +198,9 @@ impl Model {
         }
         if permitted {
             self.write(key, value.to_vec(), deadline);
+            if options.iter().any(|it| it.eq_ignore_ascii_case(b"NX")) {
+                self.eviction.created_with_nx.insert(key.to_vec());
+            }
             self.feed_event("set", key);
             if deadline.is_some() {
                 self.feed_event("expire", key);

@@ -666,6 +666,7 @@ impl Model {
     fn put(&mut self, key: &[u8], item: Option<Item>) {
         if item.is_none() {
             self.wake_lock_waiters(key);
+            self.eviction.created_with_nx.remove(key);
         }
         self.changed.insert(key.to_vec(), self.position);
         self.expirations.remove(&(key.to_vec(), self.position.0));

@@ -33,7 +33,7 @@ pub(super) async fn fill_cache(client: &mut WorkloadClient) {
 
 pub(super) async fn use_large_entries(client: &mut WorkloadClient) {
     let (key, mut value) = (large_entry_key(client), client.unique_value());
-    value.resize(600, b'x'); // too large to be protected as a lock
+    value.resize(600, b'x'); // larger than a lock, so eviction may take it
     let request = match client.rng.below(10) {
         0..2 => Request::command([b"STRLEN", &key]),
         2 => Request::command([b"SET", &key, &value, b"NX", b"PX", b"60000"]),

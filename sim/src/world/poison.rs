@@ -271,6 +271,10 @@ impl Observer for ProcessObserver {
         self.checkers.payload_to_apply(index, payload)
     }
 
+    fn victim_spared(&self, key: &[u8]) {
+        self.checkers.victim_spared(key);
+    }
+
     fn applied(&self, index: u64, term: u64, payload: &[u8], machine: &StateMachine) {
         self.notify(|it| it.applied(index, term, payload, machine));
         if let Some(from) = cancelled_from(payload).filter(|_| self.death.get().is_none()) {
