@@ -456,8 +456,10 @@ impl RunningDriver {
     /// A follower asks the leader, whose own event loop may be busy with a long read.
     fn announce_commit(&mut self) {
         self.step(Input::AnnounceCommit);
-        let frame = PeerFrame { announce_commit: true, ..PeerFrame::default() };
-        self.links.send(self.node.raft().leader_id(), &frame);
+        let leader = self.node.raft().leader_id();
+        if ![0, self.node.raft().id()].contains(&leader) {
+            self.links.send(leader, &PeerFrame { announce_commit: true, ..PeerFrame::default() });
+        }
     }
 
     fn handle_request(&mut self, message: DriverRequest) -> Result<(), FatalError> {

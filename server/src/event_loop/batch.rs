@@ -39,7 +39,7 @@ pub(super) struct BatchFacts {
 /// What the rule remembers of the waiting batch.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// What was on its way through the log when the batch began.
+    /// The last proposal or entry that was in flight when the batch began.
     awaited: Option<Position>,
     /// The size at the last poll.
     bytes: usize,
