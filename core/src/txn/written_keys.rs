@@ -2,7 +2,7 @@
 //! A command that finds no key changes nothing, so its arguments must show what it would have done.
 
 use super::Handler;
-use crate::base::number::parse_int;
+use crate::base::number::{parse_double, parse_int};
 use crate::base::reply::Reply;
 use crate::spec::{Categories, CommandSpec, Flags, KeyAccess, KeyFlags, Keys};
 use crate::state::load::{KeyId, KeyUses, KeyWrites, LaterWrite, RecordedWrite};
@@ -37,6 +37,29 @@ impl FinishedCommand<'_> {
             }
         }
         self.record_removals(recorder);
+        if let Some((field, amount)) = self.first_count() {
+            let key = KeyId::new(self.db as u64, argv[1]);
+            recorder.push(RecordedWrite::Removal(key, key.element(field).refilled_with(amount), 1));
+        }
+    }
+
+    /// Returns the field and the amount if the command has changed a counter from 0 to another value than 1.
+    fn first_count(&self) -> Option<(&[u8], f64)> {
+        let (field, amount) = match (self.spec.name, self.argv) {
+            ("INCRBY" | "INCRBYFLOAT", [_, _, amount]) => (&[][..], amount),
+            ("HINCRBY" | "HINCRBYFLOAT", [_, _, field, amount])
+            | ("ZINCRBY", [_, _, amount, field]) => (*field, amount),
+            _ => return None,
+        };
+        let result = match self.reply? {
+            Reply::Int(number) => *number as f64,
+            Reply::Double(number) => *number,
+            Reply::Bulk(text) => parse_double(text)?,
+            _ => return None,
+        };
+        let is_first = parse_double(amount)?.to_bits() == result.to_bits();
+        (is_first && result.to_bits() != 1_f64.to_bits() && result != 0.0)
+            .then_some((field, result))
     }
 
     fn count(&self) -> Option<u64> {
@@ -88,7 +111,6 @@ impl FinishedCommand<'_> {
         let changes_ttl =
             matches!(spec.name, "EXPIRE" | "EXPIREAT" | "PEXPIRE" | "PEXPIREAT" | "PERSIST");
         uses.set(KeyUses::CHANGES_TTL, changes_ttl || self.misses_field_deadline());
-        uses.set(KeyUses::REMOVES_RIGHT, spec.name == "LREM" && self.argv[2].starts_with(b"-"));
         let has_option = |name: &[u8]| {
             let options = self.argv[2..].iter().take_while(|it| it.len() <= b"INCR".len());
             let mut options = options.take_while(|it| it.iter().all(u8::is_ascii_alphabetic));
@@ -194,6 +216,9 @@ impl FinishedCommand<'_> {
         let writes = KeyWrites { effect: LaterWrite::Named, uses: KeyUses::HAS_REMOVALS };
         recorder.push(RecordedWrite::Key(key, writes));
         let mut remove = |element| recorder.push(RecordedWrite::Removal(key, element, copies));
+        if self.spec.name == "LREM" && self.argv[2].starts_with(b"-") {
+            return remove(key.element(self.argv[3]).at_right_end());
+        }
         if !self.spec.categories.contains(Categories::STREAM) {
             let names = names.iter().step_by(if self.spec.name == "HSETEX" { 2 } else { 1 });
             return names.for_each(|name| remove(key.element(name)));

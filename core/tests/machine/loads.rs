@@ -83,6 +83,7 @@ fn undo_does_not_revert_a_write_during_its_load() {
         ("INCRBY k 7", LoadMode::Keep, "\0\x012", "INCRBY k 0", 9),
         ("INCRBY k 7; EXPIRE k 99", LoadMode::Keep, "\0\x012", "INCRBY k 0", 7),
         ("GETSET k 6; INCR k", LoadMode::Keep, "\0\x012", "INCRBY k 0", 7),
+        ("INCRBY k 2", LoadMode::Keep, "\0\x012", "INCRBY k 0", 2),
         ("RPOP k", LoadMode::Merge, list, "LLEN k", 1),
         ("RPUSH k b; EXPIRE k 0", LoadMode::Merge, list, "LLEN k", 0),
         ("EXPIRE k 0 LT", LoadMode::Merge, list, "LLEN k", 0),

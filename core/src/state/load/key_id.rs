@@ -42,6 +42,17 @@ impl KeyId {
 }
 
 impl ElementId {
+    /// Returns the ID under which the removals of this element from the right end of a list are counted.
+    pub(crate) fn at_right_end(self) -> Self {
+        Self(hash_of(b"right", u64::from_be_bytes(self.0)))
+    }
+
+    /// Returns the ID that is recorded if this counter was missing, and one command has added `amount`. If
+    /// that is its old value, the application has probably refilled it from a database.
+    pub(crate) fn refilled_with(self, amount: f64) -> Self {
+        Self(hash_of(&amount.to_be_bytes(), u64::from_be_bytes(self.0)))
+    }
+
     /// Returns the ID of this stream entry as a pending entry of a consumer group.
     pub(crate) fn pending_in(self, group: &[u8]) -> Self {
         Self(hash_of(group, u64::from_be_bytes(self.0)))

@@ -4,7 +4,7 @@ use alloc::borrow::Cow;
 use alloc::rc::Rc;
 
 use super::deadlines::POSTPONE_MS;
-use super::removals::Removals;
+use super::removals::{Removals, is_refilled};
 use super::{
     KeyHeader, KeyId, KeyUsage, KeyUses, LaterWrite, LoadMode, LoadOutcome, LoadRoom, PartKind,
     RecordedWrite, compare, later_writes, merge, remove_staged,
@@ -188,8 +188,7 @@ impl<'a> KeyLoader<'a> {
         let uses = if self.merges(header) { self.later_uses(header) } else { KeyUses::empty() };
         let has_any =
             uses.contains(KeyUses::HAS_REMOVALS) && !is_injected(Canary::UndoMissesRemoval);
-        let find =
-            || Removals::find(self.state, (KeyId::new(self.db as u64, header.key), uses), value);
+        let find = || Removals::find(self.state, KeyId::new(self.db as u64, header.key), value);
         has_any.then(find).transpose()
     }
 
@@ -231,7 +230,11 @@ impl<'a> KeyLoader<'a> {
                 _ if self.merges(header) => {
                     self.check_later_writes(header)?;
                     let header = KeyHeader { uses: self.later_uses(header), ..*header };
-                    if merge::is_doubtful(value, existing, &header, self.state) {
+                    let key = KeyId::new(self.db as u64, header.key);
+                    let adds = header.uses.only_counts() && !header.is_forced;
+                    if merge::is_doubtful(value, existing, &header, self.state)
+                        || adds && is_refilled(self.state, key, value)
+                    {
                         return Err(LoadOutcome::Unmerged);
                     }
                     merge::check(value, existing, header.uses, self.state)?;

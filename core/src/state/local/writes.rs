@@ -43,8 +43,6 @@ bitflags! {
         const COUNTS = 1 << 4;
         /// Its value, a field or a score may have been set in another way.
         const SETS_VALUES = 1 << 5;
-        /// Equal elements were removed from the right end.
-        const REMOVES_RIGHT = 1 << 6;
     }
 }
 
@@ -83,7 +81,8 @@ impl From<LaterWrite> for KeyWrites {
 pub enum RecordedWrite {
     /// It has used a key.
     Key(KeyId, KeyWrites),
-    /// It would have removed this many old copies of an element. 255 stands for all.
+    /// It would have removed this many old copies of an element. 255 stands for all. See also
+    /// [`ElementId::refilled_with`].
     Removal(KeyId, ElementId, u8),
     /// A load has begun. Only a replay records this and the following variants.
     LoadBegun,

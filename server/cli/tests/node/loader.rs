@@ -437,11 +437,12 @@ fn undo_merges_emptied_collections_and_names_those_that_it_leaves_out() {
 #[test]
 fn undo_leaves_out_the_elements_that_were_removed_by_name() {
     let old = "ZADD z 1 a 2 b 3 c; SADD s a b c; HSET h a 1 b 1 c 1 d 1 e 1; RPUSH l a a a b b c; RPUSH gone a; RPUSH r a b a c a; \
+               RPUSH ends a b a c a d a; \
                XADD x 1 n 1; XADD x 2 n 2; XADD x 3 n 3; XGROUP CREATE x g 0; XGROUP CREATE x slow 0; \
                XREADGROUP GROUP g ann STREAMS x >";
     let later = "ZADD z 9 a 9 new; ZREM z a; EVAL redis.call('ZREM','z','b') 0; SREM s a; SADD s b; SMOVE s t b; \
                  HDEL h a; HGETDEL h FIELDS 1 b; HEXPIRE h 0 FIELDS 1 c; HGETEX h EX 0 FIELDS 1 e; LREM l 2 a; LREM l 0 b; \
-                 LREM gone 1 a; LREM r -2 a; \
+                 LREM gone 1 a; LREM r -2 a; LREM ends 1 a; LREM ends -2 a; \
                  XACK x g 1; XDEL x 2-0; XACKDEL x g ACKED IDS 1 3";
     let (site, expected) = (Site::new(&[]), Site::new(&[]));
     for (site, between) in [(&site, "FLUSHALL"), (&expected, "PING")] {
@@ -456,6 +457,7 @@ fn undo_leaves_out_the_elements_that_were_removed_by_name() {
         "HGETALL h",
         "LRANGE l 0 -1",
         "LRANGE r 0 -1",
+        "LRANGE ends 0 -1",
         "EXISTS gone",
         "XRANGE x - +",
         "XPENDING x g",
@@ -464,6 +466,20 @@ fn undo_leaves_out_the_elements_that_were_removed_by_name() {
     ] {
         assert_eq!(site.run(line), expected.run(line), "{line}");
     }
+}
+
+#[test]
+fn undo_does_not_double_a_counter_that_was_refilled() {
+    let site = Site::new(&[]);
+    site.run("MSET a 70 b 1.5 other 70 later 70 one 1; HSET h n 70; ZADD z 70 m; FLUSHALL");
+    site.run("INCRBY a 70; DECR a; INCRBYFLOAT b 1.50; HINCRBY h n 70; ZINCRBY z 70 m");
+    site.run("INCRBY other 5; INCR later; INCRBY later 70; INCRBY one 1");
+    let text = site.undo(LEFT_OUT);
+    assert!(text.contains("merged 3 keys, left out 4 keys"), "{text}");
+    assert_eq!(site.run("MGET a b other later one"), "[69 1.5 75 141 2]");
+    assert_eq!(["HGET h n", "ZSCORE z m"].map(|it| site.run(it)), ["70", "70"]);
+    tool(&site.node, "undo --merge * --dir", site.dir.path(), 0);
+    assert_eq!(site.run("MGET a other"), "[139 75]");
 }
 
 #[test]

@@ -259,6 +259,7 @@ impl Selection for PastSelection {
                 elements.filter_map(|element| Some(all[position(element)?])).collect()
             }
         };
+        found.sort_unstable();
         found.dedup();
         let encode = |((_, element), copies): ((KeyId, ElementId), u8)| {
             element.0.into_iter().chain([copies])
