@@ -63,6 +63,11 @@ pub(crate) const fn forgets_interrupted_loads(level: u32) -> bool {
     level == FIRST_LEVEL
 }
 
+/// Whether no string is stored compressed, which version 0.2.0 could not read.
+pub const fn lacks_compression(level: u32) -> bool {
+    level == FIRST_LEVEL
+}
+
 /// A blocking pop marks at most this many of its keys as queues.
 pub(crate) const RECORDED_QUEUES_MAX: usize = 256;
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 pub use documents::{json_document, json_path, search_query};
 pub use peers::peer_handshake;
+use steadfast_core::base::compression::{Frame, LEVEL, compress};
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::entry::{self, BatchPart};
 use steadfast_core::machine::{Sink, StateMachine};
@@ -89,6 +90,27 @@ pub fn entry_decode(input: &[u8]) {
         assert_eq!(machine.digest(), before, "a rejected entry changed the state");
     }
     let _ = entry::decode_op(input);
+}
+
+/// Checks that a frame expands to the length that it states, which is bounded, or not at all. The input is
+/// also tried as a string to compress, and as an argument of a compressed request.
+pub fn frame_decode(input: &[u8]) {
+    let (frame, mut out) = (Frame(input), vec![7]);
+    let length = if frame.expand_into(&mut out) { frame.length() } else { 0 };
+    assert!(out.len() == 1 + length && out[0] == 7 && frame.length() <= 16 * input.len());
+    if let Some(frame) = compress(input, LEVEL) {
+        assert!(Frame(&frame).expand().is_some_and(|text| text == input));
+    }
+    let mut request = Vec::new();
+    entry::push_command(
+        &mut request,
+        1,
+        UnixMillis(u64::MAX),
+        0,
+        &[b"SET", b"key", &vec![0; input.len() + 600]],
+    );
+    let request = entry::compress_request(&request, &mut |_, _| Some(input.to_vec()));
+    request.iter().for_each(|request| entry_decode(request));
 }
 
 /// Checks that recovery either fails or returns contiguous entries.

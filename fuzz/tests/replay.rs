@@ -61,6 +61,12 @@ fn entry_decode() {
     replay("entry_decode", steadfast_fuzz::entry_decode);
 }
 
+/// A damaged frame cannot crash the decoder or make it exceed the stated length.
+#[test]
+fn frame_decode() {
+    replay("frame_decode", steadfast_fuzz::frame_decode);
+}
+
 /// A corrupted segment cannot make recovery panic or return an entry that was never written.
 #[test]
 fn log_recover() {

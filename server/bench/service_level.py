@@ -43,6 +43,7 @@ SERVERS = {"steadfast": ["--maxmemory", "256mb"]} | {
     f"valkey {mode}": ["--maxmemory", "192mb", "--appendfsync", mode] for mode in ("everysec", "always")
 }
 SYNC_DELAYS_MS = (1, 3, 6)
+COMPRESSED_FILL_MB = 500
 # English prose, so that the values compress as real ones do.
 TEXT = " ".join(" ".join(topics.values()).split()).encode("ascii", "ignore").decode().replace("\\", "").replace('"', "'")
 SYNC_PROBE = """
@@ -225,7 +226,7 @@ def full_cache(options, stack, name, sync_delay_ms=0):
     container = Container(stack, server, sync_delay_ms=sync_delay_ms)
     with contextlib.closing(Client(server.wait().port)) as client:
         assert not is_valkey or client.call("CONFIG", "SET", "appendfsync", "always") == "+OK"
-        values.fill(server.port, 200)
+        values.fill(server.port, 200 if is_valkey else COMPRESSED_FILL_MB)
         assert not is_valkey or client.call("CONFIG", "SET", "appendfsync", name.split()[1]) == "+OK"
         assert client.call("BGREWRITEAOF").startswith("+")  # all servers begin with a short log
     container.wait_until_quiet()
@@ -277,7 +278,7 @@ def three(options):
     with contextlib.ExitStack() as stack:
         nodes = [Container(stack, new_server(options, stack, "steadfast", ["--node-id", at, "--cluster", members])) for at in (1, 2, 3)]
         follower, _, leader = sorted(nodes, key=lambda node: info(node.server.wait(), "raft_role") == "leader")
-        values.fill(leader.port, 200)
+        values.fill(leader.port, COMPRESSED_FILL_MB)
         for node in nodes:
             node.wait_until_quiet()
             node.limit_cpu()

@@ -364,6 +364,8 @@ pub enum Canary {
     ReplicaDependentOrder,
     /// A command that should keep the deadline clears it.
     KeepTtlClears,
+    /// `STRLEN` and `APPEND` take the length of a frame for that of its string.
+    FrameLengthUsed,
     /// An overwritten hash field keeps its deadline.
     FieldKeepsDeadline,
     /// If a write would be a no-op on a node's applied state, the node replies without obtaining a

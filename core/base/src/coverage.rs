@@ -99,6 +99,7 @@ marks! {
     DeduplicatedAfterRestore Common "deduplicated-after-restore" "A leader that was restored from a snapshot dropped a duplicate proposal.";
     ProposalGap Common "proposal-gap" "A leader dropped a proposal because an earlier one was missing.";
     BatchSplit Rare "batch-split" "A large request was split into several proposals.";
+    RequestCompressed Rare "request-compressed" "A gateway compressed an argument of a request.";
     PartsJoined Rare "parts-joined" "The state machine received the last part of a batch.";
     TooLate Common "too-late" "A request was logged after its deadline and was not executed.";
     OutcomeUnknown Common "outcome-unknown" "A connection was closed while the outcome of its write was unknown.";

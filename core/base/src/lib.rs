@@ -19,10 +19,11 @@
 #![no_std]
 
 extern crate alloc;
-// Only for `coverage`, `cpu` and `unwind`.
+// Only for `compression`, `coverage`, `cpu` and `unwind`.
 extern crate std;
 
 pub mod canary;
+pub mod compression;
 pub mod coverage;
 pub mod cpu;
 pub mod entry;

@@ -45,6 +45,7 @@ impl<'a> ToLua<'a> {
             Reply::Status(text) => tagged("ok", self.string(text)),
             Reply::Error(error) => tagged("err", lua.string(error.text())),
             Reply::Int(value) => Value::Number(value as f64),
+            Reply::Compressed(_) => unreachable!("a script gets replies that own their bytes"),
             Reply::Nil | Reply::NilArray if resp3 => Value::Nil,
             Reply::Nil | Reply::NilArray => Value::Boolean(false),
             Reply::Double(value) if resp3 => tagged("double", Value::Number(value)),

@@ -32,6 +32,11 @@ const ENTRIES_PER_CHANGE: usize = 100;
 /// The cost in bytes of stepping over a slot during a scan, even if the slot is empty.
 const SLOT_BYTES: u64 = 16;
 
+/// The cost of expanding a string, as a multiple of reading it, and the cost in bytes of building the
+/// tables of its frame.
+const EXPANSION_PASSES: usize = 8;
+const FRAME_BYTES: usize = 8 << 10;
+
 /// The work of visiting one entry or key.
 pub(crate) const VISIT: usize = ENTRY_BYTES as usize;
 /// The work of looking up one entry or key.
@@ -47,6 +52,11 @@ pub(crate) const EXCESS_INSTRUCTIONS_MAX: u64 = 2 * INSTRUCTIONS_PER_SECOND;
 /// The work that one entry spends on each kind of due item, such as expired keys, before it leaves
 /// the rest to the next entry. This is about 20 milliseconds.
 pub(crate) const DUE_WORK_MAX: u64 = EXCESS_MAX / 100;
+
+/// Returns the work of expanding a compressed string of this length.
+pub(crate) const fn expansion_work(bytes: usize) -> usize {
+    FRAME_BYTES + bytes * EXPANSION_PASSES
+}
 
 /// Checks, before a nested loop runs, that `times` repetitions of `work` stay within
 /// [`EXCESS_MAX`].
@@ -115,6 +125,11 @@ impl Work {
     /// Counts bytes that were copied into collection entries and hashed.
     pub(crate) fn write(&self, bytes: usize) {
         self.add_bytes(bytes.saturating_mul(2));
+    }
+
+    /// Counts the expansion of a compressed string of this length.
+    pub(crate) fn expand(&self, bytes: usize) {
+        self.add_bytes(expansion_work(bytes));
     }
 
     /// Matches `subject` against a pattern that has passed `glob::check`, and counts the work.

@@ -114,6 +114,9 @@ texts! {
     SYNTAX = "ERR syntax error";
     /// The key holds a value of a different type.
     WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value";
+    /// The frame of a stored string cannot be expanded.
+    DAMAGED_VALUE = "ERR the compressed value is damaged, and cannot be read. Delete or overwrite the \
+                     key, and check the memory of this node";
     /// An argument or value is not a 64-bit integer.
     NOT_AN_INTEGER = "ERR value is not an integer or out of range";
     /// An argument or value is not a finite number.

@@ -6,7 +6,7 @@
 //!   measured, so all replicas agree.
 //! * Time and randomness, which come only from log entries: `stamp`, `rng`.
 //! * Redis-compatible parsing and formatting: `number`, `quoting`, `glob`, `cursor`.
-//! * Fields of stored formats: `bytes`.
+//! * Fields of stored formats: `bytes`, `compression`.
 //! * Hashing and memory access: `key_hash`, `xxh3`, `prefetch`.
 //! * Hooks for the simulator: `canary` (injected bugs), `coverage`.
 
@@ -25,4 +25,4 @@ pub mod reply;
 pub(crate) mod rng;
 
 pub use steadfast_base::xxh3;
-pub use steadfast_base::{canary, coverage, format, stamp};
+pub use steadfast_base::{canary, compression, coverage, format, stamp};

@@ -6,6 +6,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::budget::{ALLOCATION_BYTES, REPLY_BYTES};
+use super::compression::Frame;
 use super::error::ReplyError;
 
 /// The reply to a command. It borrows from the keyspace where possible, so a read copies data only
@@ -20,6 +21,8 @@ pub enum Reply<'a> {
     Int(i64),
     /// A bulk string.
     Bulk(Cow<'a, [u8]>),
+    /// A bulk string that is still compressed. Only a reply that borrows from the state has one.
+    Compressed(Frame<'a>),
     /// The null reply: `$-1` in RESP2, `_` in RESP3.
     Nil,
     /// The null array, as for an aborted EXEC: `*-1` in RESP2, `_` in RESP3.
@@ -70,6 +73,9 @@ impl<'a> Reply<'a> {
             Self::Status(text) => Reply::Status(to_owned(text)),
             Self::Int(value) => Reply::Int(value),
             Self::Bulk(bytes) => Reply::Bulk(to_owned(bytes)),
+            Self::Compressed(frame) => {
+                frame.expand().map_or(Reply::Error(ReplyError::DAMAGED_VALUE), Reply::bulk_owned)
+            }
             Self::Nil => Reply::Nil,
             Self::NilArray => Reply::NilArray,
             Self::Array(replies) => Reply::Array(all(replies)),
@@ -125,6 +131,7 @@ impl<'a> Reply<'a> {
             | Self::VerbatimAs(_, bytes)
             | Self::BigNumber(bytes)
             | Self::Decimal(bytes) => string(bytes.len(), matches!(bytes, Cow::Owned(_))),
+            Self::Compressed(frame) => string(frame.length(), false),
             Self::Error(error) => string(error.text().len(), true),
             Self::Array(replies)
             | Self::Set(replies)

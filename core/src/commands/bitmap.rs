@@ -3,6 +3,7 @@
 //! Bit 0 is the most significant bit of the first byte, and bits past the end of the string read
 //! as 0. The algorithms are in `crate::types::bitmap`. Test scripts: tests/scripts/bitmap.
 
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
@@ -18,6 +19,7 @@ use crate::state::notify::EventClass;
 use crate::txn::{Expiry, Handler, Txn, View};
 use crate::types::bitmap::{self, BitfieldType, Overflow};
 use crate::types::value::STRING_BYTES_MAX;
+use crate::types::value::{InlineValue, ValueRef};
 
 /// The maximum length of a string, in bits.
 const BITS_MAX: i64 = 8 * STRING_BYTES_MAX as i64;
@@ -163,7 +165,7 @@ fn bitcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         4 | 5 => Some((args.int()?, args.int()?, parse_is_bit_unit(&mut args)?)),
         _ => return Err(ReplyError::SYNTAX),
     };
-    let value = view.string(key)?.unwrap_or_default();
+    let value = &view.string(key)?.unwrap_or_default();
     let (start, end, in_bits) = requested_range.unwrap_or((0, -1, false));
     if start < 0 && end < 0 && start > end {
         return Ok(Reply::Int(0));
@@ -258,7 +260,7 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         ((offset + u64::from(encoding.width) - 1) / 8) as usize
     });
     let last = last.max();
-    let length = tx.view().string(key)?.map_or(0, <[u8]>::len);
+    let length = tx.view().string_length(key)?;
     let grows = last.filter(|last| *last >= length);
     if let Some(last) = grows {
         if last as i64 * 8 >= BITS_MAX {
@@ -267,8 +269,16 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         tx.overwrite(key, last, &[0])?;
     }
     let (mut replies, mut has_changed) = (Vec::new(), false);
+    // A compressed string is expanded once. Its first change stores it uncompressed.
+    let mut expanded: Option<Vec<u8>> = None;
     for BitfieldOp { encoding, offset, change } in operations {
-        let value = tx.view().string(key)?.unwrap_or_default();
+        let value = match &expanded {
+            Some(text) => &text[..],
+            None => match tx.view().string(key)?.unwrap_or_default() {
+                Cow::Borrowed(value) => value,
+                Cow::Owned(text) => &expanded.insert(text)[..],
+            },
+        };
         let old = encoding.read(value, offset);
         let (new, result) = match change {
             None => (None, Some(old)),
@@ -286,6 +296,7 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         if new != old {
             let (at, bytes) = encoding.encode_at(value, offset, new);
             tx.overwrite(key, at, &bytes)?;
+            expanded = None;
             if grows.is_some() && !has_changed {
                 tx.count_two_changes_as_one();
             }
@@ -304,7 +315,7 @@ fn bitfield_ro<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     if operations.iter().any(|operation| operation.change.is_some()) {
         return Err(ReplyError::from_static("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    let value = view.string(key)?.unwrap_or_default();
+    let value = &view.string(key)?.unwrap_or_default();
     let read = |operation: &BitfieldOp| operation.encoding.read(value, operation.offset);
     Ok(Reply::Array(operations.iter().map(read).map(Reply::Int).collect()))
 }
@@ -328,22 +339,27 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         ));
     }
     let view = tx.view();
-    let values = keys.iter().map(|key| Ok(view.string(key)?.unwrap_or_default()));
+    let values = keys.iter().map(|key| {
+        let value = view.value(key).unwrap_or(ValueRef::Inline(InlineValue::EMPTY));
+        Ok((value, value.string_length().ok_or(ReplyError::WRONG_TYPE)?))
+    });
     let values: Vec<_> = values.collect::<Result<_>>()?;
-    let length = values.iter().map(|value| value.len()).max().unwrap_or(0);
+    let lengths = || values.iter().map(|(_, length)| *length);
+    let (shortest, length) = (lengths().min().unwrap_or(0), lengths().max().unwrap_or(0));
     check_repeated_keys(&view, keys, STRING_WORK_PER_BYTE)?;
-    view.work().add_bytes(length + values.iter().map(|value| value.len()).sum::<usize>());
+    view.work().add_bytes(length + lengths().sum::<usize>());
     view.budget().reserve(length)?;
-    let shortest = values.iter().map(|value| value.len()).min().unwrap_or(0);
-    let mut values = values.into_iter();
-    let mut result = Vec::with_capacity(length);
-    result.extend_from_slice(values.next().expect("the arity check guarantees a source key"));
-    result.resize(length, 0);
+    let mut result = alloc::vec![0; length];
+    for (position, (value, _)) in values.iter().enumerate() {
+        let value = view.budget().temporarily(|| view.string_of(*value))?;
+        if position == 0 {
+            result[..value.len()].copy_from_slice(&value);
+        } else {
+            result.iter_mut().zip(&*value).for_each(|(byte, other)| *byte = combine(*byte, *other));
+        }
+    }
     if is_not {
         result.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
-    }
-    for value in values {
-        result.iter_mut().zip(value).for_each(|(byte, other)| *byte = combine(*byte, *other));
     }
     // Shorter values are treated as zero-padded. Applying the padding once has the same effect as
     // applying it for each value.
@@ -369,7 +385,7 @@ fn bitpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     // Like Redis, validate the unit before the end index.
     let (end, in_bits) = (args.next_arg(), parse_is_bit_unit(&mut args)?);
     let end = end.map(|end| parse_int(end).ok_or(ReplyError::NOT_AN_INTEGER)).transpose()?;
-    let Some(value) = view.string(key)? else { return Ok(Reply::Int(-bit)) };
+    let Some(value) = &view.string(key)? else { return Ok(Reply::Int(-bit)) };
     let Some(range) = resolve_range(value.len(), start.unwrap_or(0), end.unwrap_or(-1), in_bits)
     else {
         return Ok(Reply::Int(-1));
@@ -383,7 +399,7 @@ fn bitpos<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn getbit<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, offset) = (args.bytes()?, parse_offset(args.bytes()?, 0)?);
-    let value = view.string(key)?.unwrap_or_default();
+    let value = &view.string(key)?.unwrap_or_default();
     Ok(Reply::flag(bitmap::is_set(value, offset)))
 }
 
@@ -399,7 +415,7 @@ fn parse_setbit(mut args: Args<'_>) -> Result<(&[u8], u64, bool)> {
 
 fn setbit_no_op(view: &View<'_>, args: Args<'_>) -> Option<Reply<'static>> {
     let (key, offset, bit) = parse_setbit(args).ok()?;
-    already_has_bit(view.string(key).ok()??, offset, bit).then(|| Reply::flag(bit))
+    already_has_bit(view.value(key)?.as_string()?, offset, bit).then(|| Reply::flag(bit))
 }
 
 /// Returns true if `offset` is within `value` and the bit there already equals `bit`, so that
@@ -410,7 +426,7 @@ fn already_has_bit(value: &[u8], offset: u64, bit: bool) -> bool {
 
 fn setbit(tx: &mut Txn<'_>, args: Args<'_>) -> Result<Reply<'static>> {
     let (key, offset, bit) = parse_setbit(args)?;
-    let value = tx.view().string(key)?.unwrap_or_default();
+    let value = &tx.view().string(key)?.unwrap_or_default();
     if already_has_bit(value, offset, bit) {
         return Ok(Reply::flag(bit));
     }

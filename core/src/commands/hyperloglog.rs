@@ -1,6 +1,7 @@
 //! HyperLogLog commands. `crate::types::hyperloglog` describes the string format. Test scripts:
 //! tests/scripts/hyperloglog.
 
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
@@ -97,9 +98,9 @@ impl From<CorruptHll> for ReplyError {
 }
 
 /// Returns the string at `key`, or an error if it is not a HyperLogLog.
-fn get_hll<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<&'a [u8]>> {
+fn get_hll<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
     let Some(bytes) = view.string(key)? else { return Ok(None) };
-    if !sketch::is_valid(bytes) {
+    if !sketch::is_valid(&bytes) {
         return Err(ReplyError::from_static(
             "WRONGTYPE Key is not a valid HyperLogLog string value.",
         ));
@@ -114,7 +115,7 @@ fn merge_keys(view: &View<'_>, keys: &[&[u8]], registers: &mut Registers) -> Res
     check_repeated_keys(view, keys, STRING_WORK_PER_BYTE)?;
     let mut is_dense = false;
     for key in keys {
-        if let Some(bytes) = get_hll(view, key)? {
+        if let Some(bytes) = &view.budget().temporarily(|| get_hll(view, key))? {
             is_dense |= sketch::is_dense(bytes);
             sketch::merge(registers, bytes)?;
         }
@@ -145,6 +146,7 @@ fn charge_update(tx: &Txn<'_>, bytes: &[u8]) {
 fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, elements) = (args.bytes()?, args.rest());
     let old = get_hll(&tx.view(), key)?;
+    let old = old.as_deref();
     if let Some(old) = old.filter(|old| sketch::is_dense(old)) {
         // Patch in place: a dense value is large, and an element changes at most two bytes.
         let Some((start, patch)) = sketch::dense_patch(old, elements) else {
@@ -172,7 +174,8 @@ fn pfadd(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn pfadd_no_op(view: &View<'_>, mut args: Args<'_>) -> Option<Reply<'static>> {
-    let old = get_hll(view, args.next_arg()?).ok()?.filter(|old| sketch::is_dense(old))?;
+    let old = view.value(args.next_arg()?)?.as_string();
+    let old = old.filter(|old| sketch::is_valid(old) && sketch::is_dense(old))?;
     let is_unchanged = |element: &&[u8]| sketch::changed_range(old, element).is_none();
     args.rest().iter().all(is_unchanged).then(|| Reply::flag(false))
 }
@@ -182,7 +185,7 @@ fn pfcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     if let [key] = keys {
         // charged even if the estimate is cached, because the cache is not replicated
         view.work().add_bytes(2 * sketch::EMPTY_REGISTERS.len());
-        let count = get_hll(view, key)?.map(|bytes| view.estimate(key, bytes)).transpose()?;
+        let count = get_hll(view, key)?.map(|bytes| view.estimate(key, &bytes)).transpose()?;
         return Ok(Reply::Int(count.unwrap_or(0) as i64));
     }
     let mut registers = sketch::EMPTY_REGISTERS;
@@ -192,7 +195,7 @@ fn pfcount<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 
 fn pfdebug(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (subcommand, key) = (args.bytes()?, args.bytes()?);
-    let Some(bytes) = get_hll(&tx.view(), key)? else {
+    let Some(bytes) = &get_hll(&tx.view(), key)? else {
         return Err(ReplyError::from_static("ERR The specified key does not exist"));
     };
     let (mut bytes, was_dense) = (copy_for_update(tx, bytes)?, sketch::is_dense(bytes));
@@ -234,7 +237,7 @@ fn pfmerge(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let mut registers = sketch::EMPTY_REGISTERS;
     let is_dense = merge_keys(&tx.view(), keys, &mut registers)?;
     let mut bytes = get_hll(&tx.view(), key)?
-        .map_or_else(|| Ok(sketch::empty()), |old| copy_for_update(tx, old))?;
+        .map_or_else(|| Ok(sketch::empty()), |old| copy_for_update(tx, &old))?;
     if is_dense {
         sketch::make_dense(&mut bytes)?;
     }

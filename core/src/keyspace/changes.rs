@@ -28,6 +28,8 @@ struct Contribution {
     used_bytes: u64,
     size_class: usize,
     hashed_bytes: usize,
+    /// The bytes that compression saves.
+    saved_bytes: usize,
 }
 
 impl Contribution {
@@ -35,17 +37,22 @@ impl Contribution {
     #[inline(always)]
     #[allow(clippy::inline_always)] // avoids copying the large item struct
     fn of(scratch: &mut Vec<u8>, item: &ItemRef<'_>, (from, to): (usize, usize)) -> Self {
-        let value = item.record.value.flat_bytes();
+        let (value, frame) = (item.record.value.flat_bytes(), item.record.value.as_frame());
         Self {
             digest: key_term(scratch, *item).wrapping_add(chunk_terms(item.key, value, from, to)),
             used_bytes: item.used_bytes(),
             size_class: size_class(item.record.value.content()),
             hashed_bytes: value.len().min(to).saturating_sub(from),
+            saved_bytes: frame.map_or(0, |it| it.length().saturating_sub(value.len())),
         }
     }
 
     #[inline]
-    fn account(&self, usages: [&mut MemoryUsage; 2], stratum: Stratum, is_added: bool) {
+    fn account(&self, mut usages: [&mut MemoryUsage; 2], stratum: Stratum, is_added: bool) {
+        if self.saved_bytes > 0 {
+            let saved = ClassUsage { keys: 1, bytes: self.saved_bytes as u64 };
+            usages.iter_mut().for_each(|usage| usage.account_compression(saved, is_added));
+        }
         MemoryUsage::account_item(usages, (stratum, self.size_class), self.used_bytes, is_added);
     }
 }

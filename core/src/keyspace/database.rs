@@ -24,6 +24,8 @@ pub(super) struct MemoryUsage {
     /// The memory charged for slot tables (`slot_tables.rs`).
     pub(super) table_bytes: u64,
     pub(super) locks: LockUsage,
+    /// The number of compressed strings, and the bytes that their compression saves.
+    pub(super) compression: ClassUsage,
 }
 
 impl MemoryUsage {
@@ -65,8 +67,18 @@ impl MemoryUsage {
         }
     }
 
+    pub(super) const fn account_compression(&mut self, change: ClassUsage, is_added: bool) {
+        let ClassUsage { keys, bytes } = self.compression;
+        self.compression = if is_added {
+            ClassUsage { keys: keys + change.keys, bytes: bytes + change.bytes }
+        } else {
+            ClassUsage { keys: keys - change.keys, bytes: bytes - change.bytes }
+        };
+    }
+
     /// Adds or subtracts a whole database.
     pub(super) fn account_database(&mut self, database: &Self, is_added: bool) {
+        self.account_compression(database.compression, is_added);
         for stratum in Strata::ALL.iter() {
             self.account(stratum, database.strata[stratum.index()], is_added);
         }

@@ -39,7 +39,7 @@ impl LockLike {
     #[allow(clippy::inline_always)] // runs on every write, and usually returns at the first line
     pub(crate) fn of(item: &ItemRef<'_>) -> Option<Self> {
         let ttl = item.record.role.filter(|it| !it.is_queue() && *it != KeyRole::FAIR_LOCK)?;
-        let size = item.key.len() + item.record.value.flat_bytes().len();
+        let size = item.key.len() + item.record.value.string_length().unwrap_or(0);
         Some(Self { ttl, size, used_bytes: item.used_bytes() })
     }
 

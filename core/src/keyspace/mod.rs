@@ -130,6 +130,11 @@ impl Keyspace {
         self.usage.item_bytes + self.usage.table_bytes
     }
 
+    /// The number of compressed strings in all databases, and the bytes that their compression saves.
+    pub(crate) const fn compression(&self) -> ClassUsage {
+        self.usage.compression
+    }
+
     /// The memory of the lock-like keys of all databases.
     pub(crate) const fn locks(&self) -> &LockUsage {
         &self.usage.locks

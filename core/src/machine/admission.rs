@@ -116,6 +116,9 @@ impl Executor<'_> {
             limits.total_max += self.state.reserve_bytes();
         }
         self.memory.begin_request(self.state, &mut limits);
+        if let Some((_, bytes)) = self.state.request.expanded {
+            self.state.budget().try_reserve(bytes);
+        }
         Attempt { limits, start: self.state.savepoint(), data_bytes: self.state.charged_bytes() }
     }
 

@@ -2,10 +2,10 @@
 //! sequentially.
 
 use alloc::borrow::Cow;
+use alloc::rc::Rc;
 use alloc::vec::Vec;
 
 use super::admission::{REQUEST_TOO_LARGE, only_deletes};
-use super::calls::calls_of;
 use super::eviction::evict_for_request;
 use super::reports::{deliver, report_touched};
 use super::waiters::encode_as_waiting;
@@ -72,6 +72,7 @@ impl Executor<'_> {
                             client: entry::INTERNAL_CLIENT,
                             latest: self.state.stamp.time,
                             body,
+                            frames: &[],
                             encoded: &[],
                         };
                         self.take_cancelled();
@@ -143,32 +144,58 @@ impl Executor<'_> {
                 if self.take_cancelled() {
                     continue;
                 }
-                self.sink.set_current_request(Some(request));
                 let source = source(proposal, request, position);
-                let context = RequestContext::new(request, self.rng.next(), is_local, source);
-                if self.sink.should_skip(request, self.state) {
-                    // the request's seed has already been generated, so skipping it does not change
-                    // later seeds
-                    skip_request(self.state, request);
-                    continue;
+                if request.is_compressed() {
+                    self.run_compressed(request, source, is_local);
+                } else {
+                    self.run_request(request, source, is_local, &mut argv);
                 }
-                self.state.local.lru.set_no_touch(request.no_touch);
-                let lookups = self.state.local.stats.lookups();
-                let flushed = self.state.local.stats.flushed().count;
-                let handled = self.apply_request(request, context, &mut argv);
-                if let keys @ 1.. = self.state.local.stats.flushed().count - flushed {
-                    self.sink.flushed(proposal.node, request, keys, self.state);
-                }
-                if !is_local {
-                    self.state.local.stats.reset_lookups(lookups); // the client's node counts them
-                }
-                let handled = is_local.then_some(handled);
-                self.report_outcome(source, request, handled);
-                self.serve_and_deliver();
-                self.sink.request_finished(self.state);
             }
         }
         self.sink.set_current_request(None);
+    }
+
+    /// Expands a request and runs it. The strings that it stores keep their frames (`txn/strings.rs`).
+    #[inline(never)]
+    fn run_compressed(&mut self, request: &Request<'_>, source: RequestSource, is_local: bool) {
+        let bytes = request.expansion_bytes();
+        self.memory.release_local_memory_for(self.state, bytes as u64, self.sink);
+        self.state.work().expand(bytes);
+        let expanded = request.expand().map(Rc::new);
+        let plain = expanded.as_ref().map_or(*request, |it| it.request(request));
+        self.state.request.expanded = expanded.clone().map(|it| (it, bytes));
+        self.run_request(&plain, source, is_local, &mut Vec::new());
+    }
+
+    #[inline]
+    fn run_request<'e>(
+        &mut self,
+        request: &Request<'e>,
+        source: RequestSource,
+        is_local: bool,
+        argv: &mut Vec<&'e [u8]>,
+    ) {
+        self.sink.set_current_request(Some(request));
+        let context = RequestContext::new(request, self.rng.next(), is_local, source);
+        if self.sink.should_skip(request, self.state) {
+            // The request's seed has already been generated, so skipping it does not change later seeds.
+            self.state.request.expanded = None;
+            return skip_request(self.state, request);
+        }
+        self.state.local.lru.set_no_touch(request.no_touch);
+        let lookups = self.state.local.stats.lookups();
+        let flushed = self.state.local.stats.flushed().count;
+        let handled = self.apply_request(request, context, argv);
+        self.state.request.expanded = None;
+        if let keys @ 1.. = self.state.local.stats.flushed().count - flushed {
+            self.sink.flushed(source.node, request, keys, self.state);
+        }
+        if !is_local {
+            self.state.local.stats.reset_lookups(lookups); // the client's node counts them
+        }
+        self.report_outcome(source, request, is_local.then_some(handled));
+        self.serve_and_deliver();
+        self.sink.request_finished(self.state);
     }
 
     /// Counts the next request of the entry, and returns whether it is cancelled. A cancelled
@@ -253,5 +280,5 @@ fn skip_request(state: &mut State, request: &Request<'_>) {
         call.argv_into(&mut argv);
         resolve(&argv).is_ok_and(|spec| spec.handler.reader(&argv).is_none())
     };
-    state.skip_revisions(calls_of(&request.body).filter(is_write).count() as u64);
+    state.skip_revisions(request.body.calls().filter(is_write).count() as u64);
 }

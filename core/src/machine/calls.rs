@@ -7,16 +7,6 @@ use crate::base::error::{ReplyError, Result};
 use crate::entry::{Call, RequestBody};
 use crate::state::State;
 
-/// Returns the commands of a request.
-pub(super) fn calls_of<'e>(body: &RequestBody<'e>) -> impl Iterator<Item = Call<'e>> + use<'e> {
-    let (single, several) = match body {
-        RequestBody::Command(call) => (Some(*call), None),
-        RequestBody::Transaction(transaction) => (None, Some(transaction.calls())),
-        RequestBody::Unblock { .. } | RequestBody::Control(_) => (None, None),
-    };
-    single.into_iter().chain(several.into_iter().flatten())
-}
-
 /// Returns `error` if any command of a request is rejected. A transaction is rejected as a whole.
 #[cold]
 pub(super) fn reject_if_any(
@@ -25,7 +15,7 @@ pub(super) fn reject_if_any(
     is_rejected: impl FnMut(Call<'_>) -> bool,
 ) -> Option<ReplyError> {
     let is_transaction = matches!(body, RequestBody::Transaction(_));
-    calls_of(body)
+    body.calls()
         .any(is_rejected)
         .then(|| if is_transaction { error.to_exec_abort() } else { error })
 }

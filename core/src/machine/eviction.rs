@@ -4,7 +4,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::calls::{calls_of, reject_if_any};
+use super::calls::reject_if_any;
 use super::control::{Control, KeyList};
 use super::reports::{gather_deliveries, report_changes};
 use super::request_memory::LEADING_ARGUMENTS;
@@ -98,12 +98,12 @@ pub(super) fn argument_bytes(body: &RequestBody<'_>) -> u64 {
     if let RequestBody::Control(bytes) = body {
         return bytes.len() as u64;
     }
-    calls_of(body).flat_map(|call| call.arguments()).map(|argument| argument.len() as u64).sum()
+    body.calls().flat_map(|call| call.arguments()).map(|argument| argument.len() as u64).sum()
 }
 
 /// Returns whether a request adds data only through scripts, so that it may free memory.
 pub(super) fn may_free_memory(body: &RequestBody<'_>) -> bool {
-    !calls_of(body).any(|call| has_flag(&call, Flags::DENY_OOM))
+    !body.calls().any(|call| has_flag(&call, Flags::DENY_OOM))
 }
 
 /// Memory for the full argument list has not been charged, and the first few arguments are enough
@@ -202,7 +202,7 @@ fn evict_bytes(
     sink: &mut dyn Sink,
 ) -> u64 {
     let (mut keys_left, mut freed) = (evicted_keys_max(state), 0);
-    let calls = body.into_iter().flat_map(calls_of);
+    let calls = body.into_iter().flat_map(RequestBody::calls);
     let spared = calls.flat_map(|call| call.arguments()).take(LEADING_ARGUMENTS).collect();
     let (chooser, mut surveys) = (Chooser::AllReplicas { spared: &spared }, Surveys::default());
     let mut rng = Rng::seeded(state.stamp.seed ^ state.revision);

@@ -14,6 +14,10 @@ pub struct MemoryStats {
     pub keys: u64,
     /// The part of [`crate::state::Replicated::used_bytes`] that is neither key names nor values.
     pub overhead_bytes: u64,
+    /// Strings that are stored compressed.
+    pub compressed_keys: u64,
+    /// How many more bytes those strings would take otherwise.
+    pub saved_bytes: u64,
     /// Cached scripts, including those in the node-local cache.
     pub scripts: u64,
     /// The size of the cached scripts.
@@ -67,6 +71,8 @@ impl StateMachine {
         MemoryStats {
             keys: keys as u64,
             overhead_bytes: keys as u64 * KEY_OVERHEAD_BYTES,
+            compressed_keys: self.state.keyspace.compression().keys,
+            saved_bytes: self.state.keyspace.compression().bytes,
             scripts: (scripts + local_scripts) as u64,
             script_bytes: (script_bytes + local_script_bytes) as u64,
             libraries: libraries as u64,

@@ -2,6 +2,7 @@
 //! disk is full, because finished jobs would otherwise run again, and locks would stay taken.
 
 use super::StateMachine;
+use crate::base::cost::Work;
 use crate::base::stamp::NEVER;
 use crate::spec::{CommandSpec, Flags};
 use crate::state::pubsub::Subscriber;
@@ -48,6 +49,6 @@ fn names_holder(arguments: &[&[u8]], lock: RecordRef<'_>) -> bool {
             let is_token = |it: &&[u8]| it.len() >= FIELD_TOKEN_BYTES_MIN && hash.get(it).is_some();
             lock.expires_at != NEVER && arguments.iter().any(is_token)
         }
-        _ => lock.value.as_string().is_some_and(|token| arguments.contains(&token)),
+        _ => arguments.iter().any(|token| lock.value.is_string(token, &Work::default())),
     }
 }

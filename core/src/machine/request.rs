@@ -8,7 +8,7 @@
 use alloc::vec::Vec;
 
 use super::admission::READ_PANICKED;
-use super::calls::{calls_of, reserve_argv};
+use super::calls::reserve_argv;
 use super::departures::{Gone, remove_clients};
 use super::eviction::check_memory_limit;
 use super::handler::{AbortReason, run_handler};
@@ -45,6 +45,12 @@ use crate::state::waiters::Waiter;
 use crate::txn::written_keys::level_1_writes;
 use crate::txn::{Blocking, Handler, Wait};
 
+/// The reply to a request that could not be expanded.
+const DAMAGED_REQUEST: ReplyError = ReplyError::from_static(
+    "ERR the request was damaged when it was compressed; it was not applied. Send it again, and check \
+     the memory of this node",
+);
+
 /// The status of one command after it has run.
 enum CallStatus {
     Replied(Reply<'static>),
@@ -64,6 +70,9 @@ impl Executor<'_> {
             self.state.local.counters.too_late += 1;
             coverage::reached(Mark::TooLate);
             return RequestStatus::Outcome(Outcome::TooLate);
+        }
+        if request.is_compressed() {
+            return RequestStatus::replied(Reply::Error(DAMAGED_REQUEST));
         }
         if has_revoked_password(self.state, request) {
             let error = ReplyError::from_static("NOAUTH Authentication required.");
@@ -117,7 +126,7 @@ impl Executor<'_> {
         argv: &mut Vec<&'e [u8]>,
     ) -> Result<Option<u16>, Rejection> {
         self.atomically(Some(&request.body), |executor| {
-            reserve_argv(executor.state, calls_of(&request.body), argv)?;
+            reserve_argv(executor.state, request.body.calls(), argv)?;
             let layout = executor.state.shard();
             Ok(layout.map_or(Ok(None), |layout| shard::check_request(layout, request, argv)))
         })?

@@ -3,7 +3,6 @@
 
 use alloc::vec::Vec;
 
-use super::calls::calls_of;
 use crate::base::budget::{ELEMENT_BYTES, REPLY_BYTES};
 use crate::base::xxh3::xxh3_64;
 use crate::commands::{lookup, resolve};
@@ -69,7 +68,7 @@ impl RequestMemory {
     pub fn of(state: &Replicated, body: &RequestBody<'_>, request_bytes: u64) -> Option<Self> {
         let (mut stored_bytes, mut temporary_bytes, mut keys) = (0, 0, 0);
         let (mut argv, mut changes) = (Vec::new(), Vec::new());
-        for call in calls_of(body) {
+        for call in body.calls() {
             argv.clear();
             argv.extend(call.arguments().take(LEADING_ARGUMENTS));
             let Some(spec) = resolve(&argv).ok().filter(|it| it.handler.is_write()) else {
@@ -100,7 +99,7 @@ impl RequestMemory {
         changes.sort_unstable();
         changes.dedup();
         keys += changes.len() as u64;
-        temporary_bytes += keys * UNDO_BYTES + (calls_of(body).count() * REPLY_BYTES) as u64;
+        temporary_bytes += keys * UNDO_BYTES + (body.calls().count() * REPLY_BYTES) as u64;
         Self::new(state, request_bytes, stored_bytes + keys * KEY_BYTES, temporary_bytes)
     }
 

@@ -7,9 +7,11 @@
 //! * `write` produces output that Redis 7.0 can read, except for hashes with field deadlines, which
 //!   need 7.4 (`field_ttl`), and JSON documents (`json`). `parts` and `deferred` write a large value
 //!   in chunks.
+//! * `compressed` converts the strings that are stored compressed.
 //! * `stream`, `listpack`, `ziplist`, `lzf` and `crc64` implement the nested encodings, and
 //!   `libraries` the payload of FUNCTION DUMP.
 
+mod compressed;
 mod crc64;
 mod deferred;
 mod field_ttl;
@@ -26,11 +28,13 @@ mod ziplist;
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+pub use compressed::{compress_payload, expand_payload, frame_of_payload};
 pub use crc64::crc64;
 pub use deferred::DeferredValue;
 pub use field_ttl::FieldTtlFormat;
 pub use json::is_json_module_type;
 pub use lzf::expand_lzf;
+pub use rdb_type::FRAME as FRAME_TYPE;
 pub use write::put_length;
 
 pub(crate) use read::RdbDecoder;
@@ -80,6 +84,8 @@ mod rdb_type {
     pub(super) const VALKEY_HASH: u8 = 22;
     pub(super) const HASH_METADATA: u8 = 24;
     pub(super) const HASH_LISTPACK_EX: u8 = 25;
+    /// Our own type, whose value is a string that holds a frame. It is never in a file for Redis.
+    pub const FRAME: u8 = 190;
 }
 
 /// The node types of a quicklist: a single element, or a listpack.
@@ -123,7 +129,8 @@ pub fn value_type(kind: u8) -> Option<TypeName> {
     read::type_of(kind)
 }
 
-/// Encodes `value`, as of `now`, as a DUMP payload. All times in a payload are wall time.
+/// Encodes `value`, as of `now`, as a DUMP payload. All times in a payload are wall time. A
+/// compressed string must be expanded first.
 pub(crate) fn dump(value: &Value, now: Now, level: u32) -> Vec<u8> {
     let mut out = Vec::new();
     write::put_value(&mut out, value, now, level);
@@ -132,7 +139,7 @@ pub(crate) fn dump(value: &Value, now: Now, level: u32) -> Vec<u8> {
     out
 }
 
-/// Encodes the type and the value for another shard. Unlike [`dump`], this keeps log times, hash
+/// Encodes the type and the value for another shard. Unlike [`dump`], this keeps frames, log times, hash
 /// fields that have expired but were not deleted, and the times at which consumers were active.
 pub(crate) fn encode_for_move(value: &Value, level: u32) -> Vec<u8> {
     let mut out = Vec::new();
@@ -158,6 +165,7 @@ pub(crate) fn dump_bytes_max(value: &Value) -> usize {
         Value::Short { .. }
         | Value::Exact(_)
         | Value::Growing(_)
+        | Value::Compressed(_)
         | Value::Hash(_)
         | Value::Set(_)
         | Value::Zset(_)

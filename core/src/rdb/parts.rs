@@ -67,6 +67,7 @@ pub(crate) fn put_elements(out: &mut Vec<u8>, part: &Value) {
         | Value::Json(_)
         | Value::Short { .. }
         | Value::Exact(_)
-        | Value::Growing(_) => {}
+        | Value::Growing(_)
+        | Value::Compressed(_) => {}
     }
 }

@@ -11,9 +11,11 @@ use super::stream::read_stream;
 use super::{Element, NODE_PACKED, NODE_PLAIN, listpack, lzf, rdb_type, ziplist};
 use crate::base::budget::Budget;
 use crate::base::bytes::read_array;
+use crate::base::compression::Frame;
 use crate::base::cost::Work;
 use crate::base::number::{decode_signed_le, int_bytes, parse_double, parse_int};
 use crate::base::stamp::WallOffset;
+use crate::level_1;
 use crate::types::value::{STRING_BYTES_MAX, TypeName, Value};
 use crate::types::{Hash, List, ListEnd, Set, Stream, Zset};
 
@@ -32,6 +34,7 @@ pub(crate) struct RdbDecoder<'a, 'b> {
     is_part: bool,
     /// Added to the deadline of each hash field.
     delay_ms: u64,
+    accepts_frames: bool,
     pub(super) charges: DecodeCharges<'b>,
 }
 
@@ -63,7 +66,7 @@ enum Length {
 /// Returns the type of the values that have this RDB type.
 pub(super) const fn type_of(kind: u8) -> Option<TypeName> {
     Some(match kind {
-        rdb_type::STRING => TypeName::String,
+        rdb_type::STRING | rdb_type::FRAME => TypeName::String,
         rdb_type::LIST
         | rdb_type::LIST_ZIPLIST
         | rdb_type::LIST_QUICKLIST
@@ -88,7 +91,13 @@ pub(super) const fn type_of(kind: u8) -> Option<TypeName> {
 
 impl<'a, 'b> RdbDecoder<'a, 'b> {
     pub(crate) const fn new(bytes: &'a [u8], budget: &'b Budget, work: &'b Work) -> Self {
-        Self { rest: bytes, is_part: false, delay_ms: 0, charges: DecodeCharges { budget, work } }
+        Self {
+            rest: bytes,
+            is_part: false,
+            delay_ms: 0,
+            accepts_frames: false,
+            charges: DecodeCharges { budget, work },
+        }
     }
 
     /// Sets whether the bytes are one part of a value, and how far field deadlines are postponed.
@@ -96,9 +105,26 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
         Self { is_part, delay_ms, ..self }
     }
 
+    /// Accepts compressed strings if a state at this semantics level can have them.
+    pub(crate) const fn with_frames(self, level: u32) -> Self {
+        Self { accepts_frames: !level_1::lacks_compression(level), ..self }
+    }
+
+    /// Reads a compressed string. It is expanded once, so that no damaged frame is stored.
+    fn frame(&mut self) -> Option<Value> {
+        let bytes = self.byte().filter(|_| self.accepts_frames).and_then(|_| self.string())?;
+        let (frame, DecodeCharges { budget, work }) = (Frame(&bytes), self.charges);
+        work.expand(frame.length());
+        let is_valid = budget.try_reserve_temporary(frame.length())
+            && frame.expand().is_some()
+            && self.charges.try_add_element(bytes.len(), 1);
+        is_valid.then(|| Value::Compressed(bytes.into()))
+    }
+
     /// Reads a type byte and the value that follows it. Like Redis, ignores trailing bytes.
     pub(crate) fn value(&mut self, wall_offset: WallOffset) -> Option<Value> {
         let mut value = match type_of(*self.rest.first()?)? {
+            TypeName::String if self.rest[0] == rdb_type::FRAME => return self.frame(),
             TypeName::String => {
                 let text = self.byte().and_then(|_| self.string())?;
                 return self.charges.try_add_element(text.len(), 1).then(|| Value::string(&text));
@@ -127,7 +153,11 @@ impl<'a, 'b> RdbDecoder<'a, 'b> {
             Value::Hash(hash) => self.hash(hash, kind),
             Value::Zset(zset) => self.zset(zset, kind),
             Value::Stream(stream) => read_stream(self, stream, kind, wall_offset),
-            Value::Json(_) | Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => None,
+            Value::Json(_)
+            | Value::Short { .. }
+            | Value::Exact(_)
+            | Value::Growing(_)
+            | Value::Compressed(_) => None,
         }
     }
 

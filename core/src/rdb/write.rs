@@ -1,11 +1,13 @@
-//! Encodes values in the RDB types that Redis 7.0 can read. Compression is optional in RDB, and is
-//! not used.
+//! Encodes values in the RDB types that Redis 7.0 can read. Only the strings that are stored
+//! compressed use LZF (`compressed.rs`).
 
 use alloc::vec::Vec;
 
+use super::compressed::put_frame;
 use super::json::put_json;
 use super::stream::put_stream;
 use super::{FieldTtlFormat, NODE_PACKED, listpack, rdb_type};
+use crate::base::compression::Frame;
 use crate::base::number::parse_int;
 use crate::base::stamp::{NEVER, Now, UnixMillis};
 use crate::level_1::print_score_at;
@@ -26,6 +28,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &Value, now: Now, level: u32) 
         Value::Zset(zset) => put_zset(out, zset, level),
         Value::Stream(stream) => put_stream(out, stream, now.wall_offset, false),
         Value::Json(json) => put_json(out, json),
+        Value::Compressed(frame) => put_frame(out, Frame(frame)),
         Value::Short { .. } | Value::Exact(_) | Value::Growing(_) => {
             out.push(rdb_type::STRING);
             put_string(out, value.as_string().expect("these variants are strings"));

@@ -175,6 +175,13 @@ impl SnapshotDecoder {
         self
     }
 
+    /// Sets whether a dump has the frames of compressed strings, which only a load can read.
+    #[must_use]
+    pub const fn with_frames(mut self, keeps_frames: bool) -> Self {
+        self.items.keeps_frames = keeps_frames;
+        self
+    }
+
     /// Creates a decoder that converts a snapshot which `steadfast recover` of version 0.1.0 has
     /// written.
     pub fn for_version_0_1() -> Self {
@@ -493,6 +500,7 @@ struct ItemSink {
     /// The decoded keys in dump mode. They are returned to the caller instead of being stored.
     dumped: Option<Vec<DumpedKey>>,
     field_ttl_format: FieldTtlFormat,
+    keeps_frames: bool,
     /// In dump mode, the pending jobs.
     jobs: UnwrittenJobs,
     /// Set if the snapshot is from version 0.1.0.
@@ -553,8 +561,14 @@ impl ItemSink {
         Some(now.wall_offset.to_wall(UnixMillis(at)))
     }
 
-    /// Stores or dumps a key. Returns false if the key is a duplicate or in the wrong slot.
-    fn put(&mut self, db: usize, slot: u16, key: &[u8], record: Record) -> bool {
+    /// Stores or dumps a key.
+    fn put(
+        &mut self,
+        db: usize,
+        slot: u16,
+        key: &[u8],
+        record: Record,
+    ) -> Result<(), SnapshotError> {
         let expires_at = self.wall_time(record.expires_at);
         let Some(dumped) = &mut self.dumped else {
             // the key counts as last used at the snapshot's time
@@ -563,17 +577,20 @@ impl ItemSink {
             if self.state.keyspace.has_changed_keys() {
                 index_restored_keys(&mut self.state, &Budget::unlimited());
             }
-            return is_new;
+            return is_new.then_some(()).ok_or(MISPLACED);
         };
         let field = record.as_ref().value.as_ttl_hash().and_then(|it| it.first_deadline_from(0));
         let now = PostponedDeadlines::of(&self.state).now_for(field.map_or(NEVER, |(at, _)| at));
         if record.as_ref().is_live(now.time.0) && db != STAGING_DB {
             let role = record.role.map_or(0, KeyRole::byte);
-            let payload = rdb::parts::whole(&record.value, now, self.field_ttl_format);
+            let payload = match record.as_ref().value.as_frame().filter(|_| !self.keeps_frames) {
+                Some(frame) => rdb::expand_payload(frame).ok_or(INVALID_VALUE)?,
+                None => rdb::parts::whole(&record.value, now, self.field_ttl_format),
+            };
             let key = key.to_vec();
             dumped.push(DumpedKey { db, key, expires_at, role, payload, part: DumpedPart::Whole });
         }
-        true
+        Ok(())
     }
 }
 
@@ -653,8 +670,7 @@ impl PartialItem {
             items.dump_queue((self.db, self.key, self.record.expires_at), list, self.jobs);
             return Ok(None);
         }
-        let restored = items.put(self.db, self.slot, &self.key, self.record);
-        if restored { Ok(None) } else { Err(MISPLACED) }
+        items.put(self.db, self.slot, &self.key, self.record).map(|()| None)
     }
 }
 
@@ -694,9 +710,7 @@ fn slot_section(
             // Most values are small, and need no buffer.
             let value =
                 type_name.decode_bytes(kind, body.read_bytes(length)?).ok_or(INVALID_VALUE)?;
-            if !items.put(db, slot, key, record(value)) {
-                return Err(MISPLACED);
-            }
+            items.put(db, slot, key, record(value))?;
             continue;
         }
         let mut value = ValueDecoder::new((type_name, encoding), length, first)?;

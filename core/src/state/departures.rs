@@ -13,6 +13,7 @@ use super::gateways::Gateways;
 use super::waiters::RequestSource;
 use crate::base::canary::{Canary, is_injected};
 use crate::entry::{Op, Proposal, Request, RequestBody};
+use crate::types::value::ValueRef;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Departure {
@@ -93,11 +94,12 @@ pub(crate) fn next_lock_waiter(state: &State, db: usize, key: &[u8], from: u64) 
     let mut waiters = state.waiters.awaiting_absence(db, key, from).peekable();
     waiters.peek()?;
     let held = state.keyspace.live(db, key, state.stamp.time.0);
-    let has_value = |waiter: u64, holder: Option<&[u8]>| {
-        state.waiters.get(waiter).is_some_and(|waiter| waiter.lock_value() == holder)
+    let has_value = |waiter: u64, holder: ValueRef<'_>| {
+        let value = state.waiters.get(waiter).and_then(|waiter| waiter.lock_value());
+        value.is_some_and(|value| holder.is_string(value, state.work()))
     };
     let mut eligible = waiters.filter(|waiter| {
-        held.is_none_or(|(_, item)| has_value(*waiter, item.record.value.as_string()))
+        held.is_none_or(|(_, item)| has_value(*waiter, item.record.value))
             && is_waiter_reachable(state, *waiter)
     });
     if is_injected(Canary::NewestLockWaiterFirst) { eligible.last() } else { eligible.next() }

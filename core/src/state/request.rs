@@ -1,11 +1,14 @@
 //! What the running request has caused besides its changes to the replicated state.
 
+use alloc::rc::Rc;
+
 use super::departures::Departures;
 use super::pubsub::PendingMessages;
 use super::ready::ReadyKeys;
 use super::tables::feeds::FeedBuffer;
 use super::time::TimeUse;
 use super::users::AclReports;
+use crate::entry::Expanded;
 
 /// The data of the running request and its entry. A snapshot needs none of it.
 #[derive(Debug, Default)]
@@ -25,6 +28,8 @@ pub(crate) struct RequestState {
     pub(crate) slot: Option<u16>,
     /// Set by a blocking pop outside a transaction. It counts only if its request replies with jobs.
     pub(crate) popped: Option<PoppedList>,
+    /// The frames of a compressed request, and the memory that its expanded copy takes.
+    pub(crate) expanded: Option<(Rc<Expanded>, usize)>,
     /// The most memory that work between requests has needed for one item.
     due_bytes: usize,
 }

@@ -53,6 +53,25 @@ pub(crate) enum InvalidSettingValue {
     PatternTooComplex(String),
 }
 
+/// The values of `compression`, which says when gateways and tools compress strings.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Compression {
+    /// Under an evicting policy, once the data uses half of the limit.
+    Auto,
+    /// Always.
+    Yes,
+    /// Never.
+    No,
+}
+
+impl Compression {
+    const ALL: [(&str, Self); 3] = [("auto", Self::Auto), ("yes", Self::Yes), ("no", Self::No)];
+
+    fn from_index(index: u64) -> (&'static str, Self) {
+        Self::ALL.get(index as usize).copied().unwrap_or(Self::ALL[0])
+    }
+}
+
 /// A replicated setting. Its value is stored as a number, regardless of its text format.
 struct Setting {
     name: &'static str,
@@ -140,6 +159,18 @@ const TABLE: &[Setting] = &[
         default: 300,
         parse: |text| number(text, 1, i64::from(i32::MAX)),
         show: |seconds| seconds.to_string(),
+    },
+    Setting {
+        name: "compression",
+        default: Compression::Auto as u64,
+        parse: |text| {
+            let found = Compression::ALL
+                .iter()
+                .position(|(name, _)| text.eq_ignore_ascii_case(name.as_bytes()));
+            let names = || InvalidSettingValue::NotOneOf(Compression::ALL.map(|it| it.0).into());
+            found.map(|at| at as u64).ok_or_else(names)
+        },
+        show: |index| Compression::from_index(index).0.to_string(),
     },
     #[cfg(test)]
     Setting { name: "new-setting", default: 7, parse: memory, show: |value| value.to_string() },
@@ -250,6 +281,11 @@ impl Settings {
         if count > 0 && lag_seconds > 0 { Some((count, lag_seconds)) } else { None }
     }
 
+    /// `compression`.
+    pub fn compression(&self) -> Compression {
+        Compression::from_index(self.values[const { position("compression") }]).1
+    }
+
     /// The size limits of a stream node.
     pub(crate) const fn stream_node_limits(&self) -> NodeLimits {
         NodeLimits {
@@ -270,7 +306,12 @@ impl Settings {
 
     /// Returns all names and values, formatted as in CONFIG GET.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let rows = TABLE.iter().zip(self.values);
+        self.all_at(SEMANTICS_LEVEL)
+    }
+
+    /// Like [`Self::all`], but without the settings that a semantics level lacks.
+    pub fn all_at(&self, level: u32) -> impl Iterator<Item = (&'static str, String)> {
+        let rows = TABLE.iter().zip(self.values).take(rows_at(level));
         let numbers = rows.map(|(setting, value)| (setting.name, (setting.show)(value)));
         numbers.chain([(PROTECTED_KEYS, self.protected_keys.text().into())])
     }
@@ -306,7 +347,7 @@ impl Settings {
     }
 
     /// Resets the settings that a semantics level lacks.
-    pub(crate) fn limit_to(&mut self, level: u32) {
+    pub fn limit_to(&mut self, level: u32) {
         let rows = rows_at(level);
         self.values[rows..].copy_from_slice(&Self::default().values[rows..]);
     }

@@ -311,15 +311,6 @@ impl<'a> View<'a> {
         collection.map(Some).ok_or(ReplyError::WRONG_TYPE)
     }
 
-    /// Returns the string at `key`.
-    ///
-    /// # Errors
-    /// WRONGTYPE if the key holds another type.
-    pub fn string(&self, key: &[u8]) -> Result<Option<&'a [u8]>> {
-        let Some(value) = self.value(key) else { return Ok(None) };
-        value.as_string().map(Some).ok_or(ReplyError::WRONG_TYPE)
-    }
-
     /// Returns the collection of type `T` at `key`.
     ///
     /// # Errors

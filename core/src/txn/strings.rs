@@ -1,16 +1,89 @@
 //! String operations for command handlers.
 
-use super::{Expiry, Txn};
-use crate::base::budget::{Budget, spare_bytes};
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
+use super::{Expiry, Txn, View};
+use crate::base::budget::{ALLOCATION_BYTES, Budget, spare_bytes};
 use crate::base::canary::{Canary, is_injected};
+use crate::base::compression::Frame;
+use crate::base::cost::expansion_work;
 use crate::base::error::{ReplyError, Result};
+use crate::base::reply::Reply;
 use crate::base::stamp::{NEVER, UnixMillis};
+use crate::keyspace::Location;
 use crate::level_1;
 use crate::state::departures::next_lock_waiter;
-use crate::types::value::{KeyRole, Value};
+use crate::types::value::{KeyRole, RecordRef, Value, ValueRef};
 
 /// The per-key overhead of a write, in bytes: the slot entry and the undo record.
 const KEY_BYTES: usize = 192;
+
+impl<'a> View<'a> {
+    /// Returns the string at `key`. A compressed one is expanded into a copy.
+    ///
+    /// # Errors
+    /// The key holds another type (WRONGTYPE), or see [`Self::string_of`].
+    #[inline]
+    pub fn string(&self, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
+        self.value(key).map(|value| self.string_of(value)).transpose()
+    }
+
+    /// Returns the string that `value` holds.
+    ///
+    /// # Errors
+    /// It has another type (WRONGTYPE) or a damaged frame, or the budget is exceeded.
+    #[inline]
+    pub(crate) fn string_of(&self, value: ValueRef<'a>) -> Result<Cow<'a, [u8]>> {
+        match value.as_string() {
+            Some(bytes) => Ok(Cow::Borrowed(bytes)),
+            None => self.expand(value.as_frame().ok_or(ReplyError::WRONG_TYPE)?).map(Cow::Owned),
+        }
+    }
+
+    #[inline(never)]
+    fn expand(&self, frame: Frame<'_>) -> Result<Vec<u8>> {
+        self.budget().reserve(frame.length() + ALLOCATION_BYTES)?;
+        self.work().expand(frame.length());
+        frame.expand().ok_or(ReplyError::DAMAGED_VALUE)
+    }
+
+    /// Returns the string at `key` as a reply, or nil. A compressed one is expanded only when the reply is
+    /// sent or copied, so that it needs no more memory than any other.
+    ///
+    /// # Errors
+    /// The key holds another type (WRONGTYPE).
+    #[inline]
+    pub(crate) fn string_reply(&self, key: &[u8]) -> Result<Reply<'a>> {
+        let Some(value) = self.value(key) else { return Ok(Reply::Nil) };
+        if let Some(frame) = value.as_frame() {
+            self.work().expand(frame.length());
+            return Ok(Reply::Compressed(frame));
+        }
+        value.as_string().map(Reply::bulk).ok_or(ReplyError::WRONG_TYPE)
+    }
+
+    /// Returns the work of expanding the string at `key`, or 0 if it is not compressed.
+    pub(crate) fn expansion_work(&self, key: &[u8]) -> usize {
+        let item = self.state.keyspace.find_item(self.db, key);
+        let frame = item.and_then(|(_, item)| item.record.value.as_frame());
+        frame.map_or(0, |frame| expansion_work(frame.length()))
+    }
+
+    /// Returns the length of the string at `key`, or 0 if it is missing.
+    ///
+    /// # Errors
+    /// The key holds another type (WRONGTYPE).
+    pub fn string_length(&self, key: &[u8]) -> Result<usize> {
+        let value = self.value(key);
+        if is_injected(Canary::FrameLengthUsed)
+            && let Some(frame) = value.and_then(ValueRef::as_frame)
+        {
+            return Ok(frame.0.len());
+        }
+        value.map_or(Some(0), ValueRef::string_length).ok_or(ReplyError::WRONG_TYPE)
+    }
+}
 
 impl Txn<'_> {
     /// Stores a string at `key`, replacing any existing value of any type.
@@ -87,7 +160,7 @@ impl Txn<'_> {
     /// # Errors
     /// The key holds another type (WRONGTYPE), or the budget is exceeded.
     pub fn append(&mut self, key: &[u8], tail: &[u8]) -> Result<usize> {
-        let length = self.view().string(key)?.map_or(0, <[u8]>::len);
+        let length = self.view().string_length(key)?;
         self.overwrite(key, length, tail)
     }
 
@@ -98,6 +171,9 @@ impl Txn<'_> {
     /// The key holds another type (WRONGTYPE), or the budget is exceeded.
     pub fn overwrite(&mut self, key: &[u8], offset: usize, bytes: &[u8]) -> Result<usize> {
         let found = self.view().locate_value(key);
+        if let Some((location, _)) = found.filter(|(_, value)| value.as_frame().is_some()) {
+            return self.overwrite_compressed(key, location, offset, bytes);
+        }
         let old = found.map(|(_, value)| value.as_string().ok_or(ReplyError::WRONG_TYPE));
         let (location, length) =
             (found.map(|(existing, _)| existing), old.transpose()?.map_or(0, <[u8]>::len));
@@ -118,5 +194,27 @@ impl Txn<'_> {
         self.notify_new(key);
         self.state.set(self.db, key, Value::Exact(value.into()), NEVER);
         Ok(end)
+    }
+
+    /// Replaces a compressed string with an edited copy that is not, because only a gateway compresses.
+    #[cold]
+    fn overwrite_compressed(
+        &mut self,
+        key: &[u8],
+        location: Location,
+        offset: usize,
+        bytes: &[u8],
+    ) -> Result<usize> {
+        let (view, end) = (self.view(), offset + bytes.len());
+        let RecordRef { value, expires_at, role, .. } = view.state.keyspace.item(location).record;
+        let mut text = view.string_of(value)?.into_owned();
+        let length = text.len().max(end);
+        view.budget().reserve(KEY_BYTES + key.len() + length)?;
+        text.reserve_exact(length - text.len());
+        text.resize(length, 0);
+        text[offset..end].copy_from_slice(bytes);
+        self.state.set(self.db, key, Value::Exact(text.into()), expires_at);
+        role.into_iter().for_each(|role| self.state.add_role(location, role));
+        Ok(length)
     }
 }

@@ -16,6 +16,8 @@ use super::{
     Stream, Tree, TtlHash, Zset, ZsetRef,
 };
 use crate::base::budget::{NAME_COPIES, reserved_in_advance};
+use crate::base::compression::Frame;
+use crate::base::cost::Work;
 use crate::base::number::parse_int;
 use crate::base::stamp::NEVER;
 
@@ -47,8 +49,8 @@ const DEADLINE_OVERHEAD_BYTES: u64 = 32;
 /// `Type: stored type, view type`. Dispatch uses `match`.
 macro_rules! value_types {
     ($($type:ident: $stored:ty, $view:ty;)*) => {
-        /// A key's value. For a string, only the bytes are part of the replicated state, not the
-        /// variant.
+        /// A key's value. For a string that is not compressed, only the bytes are part of the
+        /// replicated state, not the variant.
         #[derive(Clone, Debug)]
         pub(crate) enum Value {
             /// A string that needs no allocation. Integers always fit.
@@ -59,6 +61,8 @@ macro_rules! value_types {
             /// The `Vec` is boxed to keep the enum small.
             #[allow(clippy::box_collection)]
             Growing(Box<Vec<u8>>),
+            /// The frame of a string, as it was logged.
+            Compressed(Box<[u8]>),
             $($type($stored),)*
         }
 
@@ -112,7 +116,7 @@ macro_rules! value_types {
             }
 
             const fn encodings(self) -> &'static [Encoding] {
-                match self { Self::String => &[STRING_ENCODING], $(Self::$type => $type::ENCODINGS,)* }
+                match self { Self::String => STRING_ENCODINGS, $(Self::$type => $type::ENCODINGS,)* }
             }
 
             /// Returns `(Collection::TREES, Collection::SECOND_TREES)` for this type. They give the
@@ -125,7 +129,8 @@ macro_rules! value_types {
             /// Calls [`Collection::decode_bytes`].
             pub(crate) fn decode_bytes(self, tag: u8, bytes: &[u8]) -> Option<Value> {
                 match self {
-                    Self::String => Some(Value::string(bytes)),
+                    Self::String if tag == tag::STRING => Some(Value::string(bytes)),
+                    Self::String => (Frame(bytes).length() > 0).then(|| Value::Compressed(bytes.into())),
                     $(Self::$type => $type::decode_bytes(tag, bytes).map(Value::from),)*
                 }
             }
@@ -156,7 +161,11 @@ macro_rules! value_types {
 
             #[inline]
             pub(crate) fn tag(&self) -> u8 {
-                match self { string!() => tag::STRING, $(Self::$type(inner) => <$type as Collection>::tag(inner),)* }
+                match self {
+                    Self::Short { .. } | Self::Exact(_) | Self::Growing(_) => tag::STRING,
+                    Self::Compressed(_) => tag::STRING_COMPRESSED,
+                    $(Self::$type(inner) => <$type as Collection>::tag(inner),)*
+                }
             }
 
             #[inline(always)]
@@ -164,7 +173,7 @@ macro_rules! value_types {
             pub(crate) fn content(&self) -> Content<'_> {
                 match self {
                     Self::Short { length, bytes } => Content::Bytes(&bytes[..usize::from(*length)]),
-                    Self::Exact(bytes) => Content::Bytes(bytes),
+                    Self::Exact(bytes) | Self::Compressed(bytes) => Content::Bytes(bytes),
                     Self::Growing(bytes) => Content::Bytes(bytes),
                     $(Self::$type(inner) => <$type as Collection>::content(inner),)*
                 }
@@ -215,7 +224,7 @@ macro_rules! value_types {
 /// The pattern that matches a string in any of its variants.
 macro_rules! string {
     () => {
-        Self::Short { .. } | Self::Exact(_) | Self::Growing(_)
+        Self::Short { .. } | Self::Exact(_) | Self::Growing(_) | Self::Compressed(_)
     };
 }
 
@@ -247,13 +256,17 @@ pub(crate) mod tag {
     pub(crate) const HASH_TTL_LARGE: u8 = 13;
     pub(crate) const STREAM: u8 = 14;
     pub(crate) const JSON: u8 = 15;
+    pub(crate) const STRING_COMPRESSED: u8 = 16;
     /// A flag that is ORed into the tag if the key has a role.
     pub(crate) const HAS_ROLE: u8 = 0x80;
 }
 
 /// For a string, the name that OBJECT ENCODING reports depends on its contents. See
 /// [`ValueRef::encoding`].
-const STRING_ENCODING: Encoding = Encoding::new(tag::STRING, "raw", Layout::Bytes);
+const STRING_ENCODINGS: &[Encoding] = &[
+    Encoding::new(tag::STRING, "raw", Layout::Bytes),
+    Encoding::new(tag::STRING_COMPRESSED, "raw", Layout::Bytes),
+];
 
 /// Connects a collection type to its variants of [`Value`], [`TypeName`] and [`CollectionRef`].
 /// `value_types!` implements it.
@@ -348,7 +361,7 @@ impl Value {
         }
     }
 
-    /// Returns the bytes if the value is a string.
+    /// Returns the bytes if the value is a string that is not compressed.
     pub(crate) fn as_string(&self) -> Option<&[u8]> {
         match self {
             Self::Short { length, bytes } => Some(&bytes[..usize::from(*length)]),
@@ -477,6 +490,29 @@ impl<'a> InlineValue<'a> {
 }
 
 impl<'a> ValueRef<'a> {
+    /// Returns the frame if the value is a compressed string.
+    #[inline]
+    pub(crate) fn as_frame(self) -> Option<Frame<'a>> {
+        if let Self::External(Value::Compressed(frame)) = self { Some(Frame(frame)) } else { None }
+    }
+
+    /// Returns the length if the value is a string, compressed or not.
+    #[inline]
+    pub(crate) fn string_length(self) -> Option<usize> {
+        self.as_string().map(<[u8]>::len).or_else(|| self.as_frame().map(Frame::length))
+    }
+
+    /// Returns whether the value is the string `text`. Takes at most as much memory as `text` has.
+    #[inline]
+    pub(crate) fn is_string(self, text: &[u8], work: &Work) -> bool {
+        let Some(frame) = self.as_frame().filter(|it| it.length() == text.len()) else {
+            return self.as_string() == Some(text);
+        };
+        work.expand(text.len());
+        frame.expand().is_some_and(|it| it == text)
+    }
+
+    /// Returns the bytes if the value is a string that is not compressed. Commands use `View::string`.
     pub(crate) fn as_string(self) -> Option<&'a [u8]> {
         match self {
             Self::Inline(InlineValue::String(bytes)) => Some(bytes),

@@ -10,6 +10,7 @@ mod capacity;
 mod charges;
 mod checker;
 mod command_stream;
+mod compression;
 mod coverage;
 mod databases;
 mod departures;

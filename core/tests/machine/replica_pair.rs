@@ -1,6 +1,7 @@
 //! Two state machines that apply the same commands and must agree. Also verifies that writes
-//! predicted to be no-ops really are no-ops.
+//! predicted to be no-ops really are no-ops. Long arguments are logged compressed.
 
+use steadfast_core::base::compression::LEVEL;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis};
 use steadfast_core::commands::resolve;
@@ -9,7 +10,7 @@ use steadfast_core::machine::{Outcome, ReadContext, ReadOutcome, Sink};
 use steadfast_core::txn::Handler;
 
 use crate::script::Resp2Reply;
-use crate::world::{Argv, NO_LIMIT, NODE, Recorded, TestSandbox, World};
+use crate::world::{Argv, NO_LIMIT, NODE, Recorded, TestSandbox, World, compressed};
 
 /// A sink that keeps the last reply.
 #[derive(Default)]
@@ -105,7 +106,7 @@ impl ReplicaPair {
     }
 
     fn request(&mut self, batch: &[u8]) -> Reply<'static> {
-        let proposal = self.world.proposal(batch);
+        let proposal = self.world.proposal(&compressed(batch, LEVEL));
         self.apply(&proposal).expect("every request gets a reply")
     }
 

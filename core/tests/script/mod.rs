@@ -161,6 +161,7 @@ impl Resp2Reply {
             | Reply::VerbatimAs(_, bytes)
             | Reply::BigNumber(bytes)
             | Reply::Decimal(bytes) => Self::Bulk(bytes.to_vec()),
+            Reply::Compressed(_) => Self::from_reply(&reply.clone().into_owned()),
             Reply::ByProtocol(both) => Self::from_reply(&both[0]),
             Reply::Nil => Self::Nil,
             Reply::NilArray => Self::NilArray,

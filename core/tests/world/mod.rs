@@ -7,13 +7,14 @@ pub mod recording;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use steadfast_core::base::compression::compress;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::base::stamp::{Stamp, UnixMillis, WallOffset};
 use steadfast_core::entry::{
     BatchPart, INTERNAL_CLIENT, Request, RequestBody, SEMANTICS_LEVEL, UnblockMode, WatchedKey,
-    encode_bootstrap, encode_entry, encode_level, encode_proposal, encode_register, push_command,
-    push_transaction, push_unblock,
+    compress_request, encode_bootstrap, encode_entry, encode_level, encode_proposal,
+    encode_register, push_command, push_transaction, push_unblock,
 };
 use steadfast_core::machine::control::{Capacity, Control, PopReport};
 use steadfast_core::machine::{
@@ -269,6 +270,7 @@ pub fn show(reply: &Reply<'_>) -> String {
         Reply::Push(replies) => {
             format!(">[{}]", replies.iter().map(show).collect::<Vec<_>>().join(" "))
         }
+        Reply::Compressed(_) => show(&reply.clone().into_owned()),
         Reply::ByProtocol(both) => show(&both[0]),
         Reply::Several(replies) => replies.iter().map(show).collect::<Vec<_>>().join(" "),
         other => format!("{other:?}"),
@@ -300,6 +302,12 @@ pub fn batch_of(client: u64, db: u16, commands: &[Argv]) -> Vec<u8> {
         push_command(&mut bytes, client, NO_LIMIT, db, &argv);
     }
     bytes
+}
+
+/// Returns a request as a gateway logs it that compresses at this Zstandard level.
+pub fn compressed(request: &[u8], level: i32) -> Vec<u8> {
+    compress_request(request, &mut |_, text| compress(text, level))
+        .unwrap_or_else(|| request.to_vec())
 }
 
 /// Encodes a batch with one control request.

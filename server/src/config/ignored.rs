@@ -13,7 +13,7 @@ const SECRET: ValueSyntax = ValueSyntax::Secret("text");
 
 const LOG: &str =
     "every write is logged before the reply is sent, and the log is truncated after each snapshot";
-const RDB_FILES: &str = "RDB files are always checksummed, uncompressed and synced incrementally";
+const RDB_FILES: &str = "RDB files are always checksummed and synced incrementally, and use LZF for the strings that are stored compressed";
 const FAILED_SAVE: &str = "writes continue after a failed save, because they do not depend on the RDB file; INFO and \
      the log report the failure";
 const NO_PRIMARY: &str = "a node cannot replicate from Redis. To copy a Redis server, import its data \

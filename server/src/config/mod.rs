@@ -217,6 +217,8 @@ pub struct Config {
     /// Whether no-op writes are answered from the applied state instead of being logged. There is
     /// no flag for it; the simulator tests both values.
     pub skip_noop_writes: bool,
+    /// The level of Zstandard. Only the simulator changes it, so that its nodes compress differently.
+    pub compression_level: i32,
     /// The size of a log segment, in bytes.
     pub segment_bytes: u64,
     /// Logging settings.
@@ -319,6 +321,7 @@ impl Default for Config {
             snapshot_pace: 4,
             snapshot_log_bytes_min: 64 << 20,
             skip_noop_writes: true,
+            compression_level: steadfast_core::base::compression::LEVEL,
             segment_bytes: 16 << 20,
             logs: LogSettings::default(),
             pidfile: String::new(),
@@ -539,7 +542,11 @@ impl Config {
             lease_reads: self.lease_reads,
             failover_timeout: self.failover_timeout,
             session_time: self.session_timeout(),
-            settings: self.replicated_settings().encode_changed(),
+            settings: {
+                let mut settings = self.replicated_settings();
+                settings.limit_to(self.semantics_level);
+                settings.encode_changed()
+            },
             users,
             level: self.semantics_level,
             seed,

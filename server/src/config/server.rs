@@ -534,6 +534,13 @@ pub(super) const REPLICATED: &[Directive] = &[
         Effect::Replicated,
     ),
     directive(
+        "compression",
+        ValueSyntax::OneOf(&["auto", "yes", "no"]),
+        "when strings are stored compressed (docs/compression.md). With `auto`, that is under an \
+         evicting policy, once the data uses half of the limit",
+        Effect::Replicated,
+    ),
+    directive(
         "evict-warning",
         ValueSyntax::YesNo,
         "warn in the log and the status of this node while keys without a TTL are being evicted",

@@ -125,6 +125,8 @@ pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
     out.put_bytes("used_memory_vm_total", memory.lua);
     out.put("used_memory_functions", memory.libraries);
     out.put_bytes("used_memory_scripts", memory.scripts + memory.libraries);
+    out.put("compressed_keys", stats.compressed_keys);
+    out.put_bytes("compression_saved_memory", stats.saved_bytes);
     limit(node, out);
     out.put("process_memory_limit", node.config().memory_bytes());
     let ratio = InfoValue::Float(memory.fragmentation(), 2);

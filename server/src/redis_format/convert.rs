@@ -5,8 +5,11 @@
 use std::io::Read;
 use std::ops::Range;
 
+use steadfast_core::base::compression::Frame;
 use steadfast_core::commands::FIELD_DEADLINE_MAX;
-use steadfast_core::rdb::{FOOTER_BYTES, VERSION_READ_MAX, append_footer, crc64, put_length};
+use steadfast_core::rdb::{
+    FOOTER_BYTES, FRAME_TYPE, VERSION_READ_MAX, append_footer, crc64, frame_of_payload, put_length,
+};
 
 use super::input::{InputReader, ReadError};
 use super::rdb::opcode;
@@ -37,6 +40,10 @@ pub(super) fn read_value<R: Read>(
 ) -> Result<Option<ConvertedValue>, ReadError> {
     let (mut value_kind, mut has_lost_producers) = (Some(RdbValueKind::Supported), false);
     match kind {
+        FRAME_TYPE => {
+            walker.keep(&[kind]);
+            walker.string()?;
+        }
         22 if version.is_valkey() => walker.valkey_hash()?,
         23.. if version.is_valkey() => value_kind = None,
         22 | 23 | 26.. if version.0 < 12 => value_kind = None,
@@ -62,6 +69,7 @@ pub(super) fn read_value<R: Read>(
     }
     let payload = walker.kept.unwrap_or_default(); // a module value keeps no bytes
     let decoded_bytes = walker.splitter.map_or(payload.len(), |it| it.decoded_bytes(&payload));
+    let decoded_bytes = frame_of_payload(&payload).map_or(decoded_bytes, Frame::length);
     Ok(value_kind.map(|kind| ConvertedValue { kind, payload, decoded_bytes, has_lost_producers }))
 }
 

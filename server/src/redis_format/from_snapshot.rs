@@ -258,6 +258,8 @@ impl SnapshotConverter {
 pub struct ExportOptions<'a> {
     /// Whether to leave out JSON keys, which Redis loads only with its JSON module.
     pub skips_json: bool,
+    /// Whether compressed strings keep their frames. Only a load of this release can read such a file.
+    pub keeps_frames: bool,
     /// The servers that must load the file. By default, these are the most releases of Redis.
     pub compatibility: Option<RdbCompatibility>,
     /// The directory for temporary files. Without one, large values are buffered in memory.
@@ -295,6 +297,7 @@ pub fn export_state(
     let mut converter =
         SnapshotConverter::new(RdbFileKind::Backup, compatibility, options.temporary_dir);
     converter.json.are_skipped = options.skips_json;
+    converter.snapshot = converter.snapshot.with_frames(options.keeps_frames);
     let keys = |converter: &SnapshotConverter| converter.file.as_ref().map_or(0, |file| file.keys);
     let mut written = Ok(());
     steadfast_core::snapshot::encode(machine, &mut |chunk| {

@@ -84,6 +84,8 @@ pub struct RdbEntry {
     pub is_forced: bool,
     /// See [`KeyHeader::removed`].
     pub removed: Vec<u8>,
+    /// Whether a string that is not compressed is loaded as it is.
+    pub keeps_encoding: bool,
     /// The offset of the value in the input.
     pub offset: u64,
     /// The RDB type and the value, in an encoding of Redis 7.4.

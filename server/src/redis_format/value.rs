@@ -7,10 +7,11 @@
 
 use std::io::Read;
 
+use steadfast_core::base::compression::LENGTHS;
 use steadfast_core::rdb::is_json_module_type;
 
 use super::input::{InputReader, ReadError};
-use super::split::{PART_BYTES, Splitter};
+use super::split::Splitter;
 
 /// Classifies an RDB value by whether it can be imported.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -260,7 +261,8 @@ impl<'a, R: Read> ValueWalker<'a, R> {
     fn string_value(&mut self) -> Result<(), ReadError> {
         let (stored, length) = self.string_header()?;
         match &mut self.splitter {
-            Some(splitter) if length.unwrap_or(stored) > PART_BYTES as u64 => {
+            // A string can be compressed only as a whole.
+            Some(splitter) if length.unwrap_or(stored) > *LENGTHS.end() as u64 => {
                 self.kept = Some(splitter.split_string(self.input, stored, length)?);
                 Ok(())
             }

@@ -132,7 +132,7 @@ impl RdbWriter {
     }
 
     fn metadata(&mut self, state: &Replicated, out: &mut Vec<u8>) {
-        for (name, value) in state.settings().all() {
+        for (name, value) in state.settings().all_at(state.level()) {
             self.aux_field("steadfast-setting", format!("{name} {value}").as_bytes(), out);
         }
         // As in Redis, a password that was set only with `requirepass` is not copied to another

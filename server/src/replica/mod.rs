@@ -17,6 +17,7 @@ mod apply;
 mod blocked;
 mod cancellations;
 mod capacity;
+mod compression;
 mod divergence;
 mod early_messages;
 mod evicted_prefixes;
@@ -96,6 +97,7 @@ pub(crate) struct Replica {
     health: StateHealth,
     raft: RaftHandle,
     proposals: Proposals<ReplyTo>,
+    compressor: compression::Compressor,
     /// The sequence number of the last `Control::MakeRoom`.
     room_sequence: u64,
     evicted_prefixes: EvictedPrefixes,
@@ -135,6 +137,7 @@ impl Replica {
             health: StateHealth::Healthy,
             raft,
             proposals: Proposals::new(),
+            compressor: compression::Compressor::default(),
             room_sequence: 0,
             evicted_prefixes: EvictedPrefixes::default(),
             awaited: AwaitedReplies::new(),

@@ -31,6 +31,8 @@ pub(crate) struct Proposals<O> {
     open: Vec<u8>,
     start: usize,
     waiting: VecDeque<WaitingRequest<O>>,
+    /// The sum of `saved_bytes` in `waiting`.
+    saved_waiting: usize,
     /// The result of [`Self::memory_of_first`].
     first_memory: Option<RequestMemory>,
     /// The disk space of the oldest waiting request.
@@ -58,8 +60,16 @@ enum Reservation {
 #[derive(Debug)]
 struct WaitingRequest<O> {
     bytes: usize,
+    /// How much larger the request is once it is expanded. Its work and its memory follow that size.
+    saved_bytes: usize,
     deadline: Duration,
     owner: O,
+}
+
+impl<O> WaitingRequest<O> {
+    const fn expanded_bytes(&self) -> usize {
+        self.bytes + self.saved_bytes
+    }
 }
 
 /// A batch that has been assigned sequence numbers, ending with `last_sequence`.
@@ -67,9 +77,10 @@ struct WaitingRequest<O> {
 struct NumberedBatch<O> {
     last_sequence: u64,
     proposals: usize,
-    /// The estimate for a request with several parts.
+    /// The estimate for a large request.
     memory: RequestMemory,
     bytes: usize,
+    expanded_bytes: usize,
     /// The owner of each request, until the request has been answered or has timed out.
     owners: Vec<Option<O>>,
     /// The time after which no request of the batch can be logged with effect.
@@ -89,6 +100,7 @@ impl<O> Proposals<O> {
             open: Vec::new(),
             start: 0,
             waiting: VecDeque::new(),
+            saved_waiting: 0,
             first_memory: None,
             reservation: Reservation::None,
             reservation_ticket: 0,
@@ -105,7 +117,26 @@ impl<O> Proposals<O> {
     pub(super) fn push(&mut self, deadline: Duration, owner: O, encode: impl FnOnce(&mut Vec<u8>)) {
         let before = self.open.len();
         encode(&mut self.open);
-        self.waiting.push_back(WaitingRequest { bytes: self.open.len() - before, deadline, owner });
+        let bytes = self.open.len() - before;
+        self.waiting.push_back(WaitingRequest { bytes, saved_bytes: 0, deadline, owner });
+    }
+
+    /// Records that compression has saved `bytes` of the request that was just appended.
+    #[inline]
+    pub(super) fn record_compression(&mut self, bytes: usize) {
+        if let Some(last) = self.waiting.back_mut().filter(|_| bytes > 0) {
+            last.saved_bytes = bytes;
+            self.saved_waiting += bytes;
+        }
+    }
+
+    /// Returns [`Self::waiting_bytes`] without compression.
+    pub(super) fn expanded_waiting_bytes(&self) -> usize {
+        self.waiting_bytes() + self.saved_waiting
+    }
+
+    fn pop_waiting(&mut self) -> Option<WaitingRequest<O>> {
+        self.waiting.pop_front().inspect(|request| self.saved_waiting -= request.saved_bytes)
     }
 
     /// Returns the total size of the waiting requests.
@@ -161,9 +192,9 @@ impl<O> Proposals<O> {
         self.inflight
     }
 
-    /// Returns the total size of the in-flight proposals.
-    pub(super) fn bytes_inflight(&self) -> usize {
-        self.bytes_inflight
+    /// Returns the total size of the in-flight proposals, without compression.
+    pub(super) fn expanded_bytes_inflight(&self) -> usize {
+        self.numbered.iter().map(|batch| batch.expanded_bytes).sum()
     }
 
     /// Returns the deadline of the oldest waiting request.
@@ -171,13 +202,13 @@ impl<O> Proposals<O> {
         self.waiting.front().map(|request| request.deadline)
     }
 
-    /// Returns the memory of the oldest waiting request if it needs several parts, and zeros otherwise.
+    /// Returns the memory of the oldest waiting request if it is larger than a proposal, and zeros otherwise.
     /// `estimate` gets the bytes of each such request once.
     pub(super) fn memory_of_first(
         &mut self,
         estimate: impl FnOnce(&[u8]) -> Option<RequestMemory>,
     ) -> RequestMemory {
-        let large = self.waiting.front().filter(|request| request.bytes > PROPOSAL_BYTES_MAX);
+        let large = self.waiting.front().filter(|it| it.expanded_bytes() > PROPOSAL_BYTES_MAX);
         large.map_or_else(RequestMemory::default, |request| {
             let bytes = &self.open[self.start..][..request.bytes];
             *self.first_memory.get_or_insert_with(|| estimate(bytes).unwrap_or_default())
@@ -214,7 +245,7 @@ impl<O> Proposals<O> {
             self.reservation = Reservation::Granted;
             return None;
         }
-        let refused = self.waiting.pop_front()?;
+        let refused = self.pop_waiting()?;
         self.discard_front(refused.bytes);
         Some(refused.owner)
     }
@@ -232,15 +263,15 @@ impl<O> Proposals<O> {
         self.inflight > self.numbered.len()
     }
 
-    /// Returns the size of the clients' requests with one part that are in flight, or that wait ahead
-    /// of all larger ones.
+    /// Returns the size of the clients' small requests that are in flight, or that wait ahead of all
+    /// larger ones. It is that without compression, because a script may store an argument as it was sent.
     pub(super) fn small_bytes(&self) -> usize {
         let is_small = |bytes: &usize| *bytes <= PROPOSAL_BYTES_MAX;
-        let waiting = Some(self.waiting_bytes()).filter(is_small).unwrap_or_else(|| {
-            self.waiting.iter().map(|request| request.bytes).take_while(is_small).sum()
+        let waiting = Some(self.expanded_waiting_bytes()).filter(is_small).unwrap_or_else(|| {
+            self.waiting.iter().map(WaitingRequest::expanded_bytes).take_while(is_small).sum()
         });
         let inflight = self.numbered.iter().filter(|batch| !batch.owners.is_empty());
-        waiting + inflight.map(|batch| batch.bytes).filter(is_small).sum::<usize>()
+        waiting + inflight.map(|batch| batch.expanded_bytes).filter(is_small).sum::<usize>()
     }
 
     /// Returns the memory used by all unapplied requests. Waiting requests count twice, because
@@ -267,14 +298,15 @@ impl<O> Proposals<O> {
         mut emit: impl FnMut(u64, Bytes),
     ) {
         let Some(first) = self.waiting.front() else { return };
-        let (mut bytes, mut count) = (first.bytes, 1);
+        let (mut bytes, mut saved, mut count) = (first.bytes, first.saved_bytes, 1);
         for request in self.waiting.iter().skip(1) {
-            if bytes + request.bytes > PROPOSAL_BYTES_MAX {
+            if bytes + saved + request.expanded_bytes() > PROPOSAL_BYTES_MAX {
                 break;
             }
-            bytes += request.bytes;
+            (bytes, saved) = (bytes + request.bytes, saved + request.saved_bytes);
             count += 1;
         }
+        self.saved_waiting -= saved;
         let (mut open, mut at) = (std::mem::take(&mut self.open), self.start);
         let mut deadline = Duration::ZERO;
         let owners = self.waiting.drain(..count).map(|request| {
@@ -284,8 +316,9 @@ impl<O> Proposals<O> {
         });
         let owners = owners.collect();
         self.emit_batch(origin, &open[self.start..self.start + bytes], owners, deadline, &mut emit);
-        if let (Some(batch), Some(memory)) = (self.numbered.back_mut(), self.first_memory) {
-            batch.memory = memory;
+        if let Some(batch) = self.numbered.back_mut() {
+            batch.memory = self.first_memory.unwrap_or_default();
+            batch.expanded_bytes += saved;
         }
         self.open = open;
         self.discard_front(bytes);
@@ -374,6 +407,7 @@ impl<O> Proposals<O> {
             proposals: part_count,
             memory: RequestMemory::default(),
             bytes,
+            expanded_bytes: bytes,
             owners,
             deadline,
         };
@@ -410,7 +444,7 @@ impl<O> Proposals<O> {
     pub(super) fn expire_waiting(&mut self, now: Duration, mut rejected: impl FnMut(O)) {
         let mut bytes = 0;
         while self.waiting.front().is_some_and(|request| request.deadline <= now) {
-            let request = self.waiting.pop_front().expect("the request queue is not empty");
+            let request = self.pop_waiting().expect("the request queue is not empty");
             bytes += request.bytes;
             rejected(request.owner);
         }
@@ -461,6 +495,7 @@ impl<O> Proposals<O> {
     /// requests, and `unknown` with the owners of numbered requests.
     pub(super) fn abandon(&mut self, mut rejected: impl FnMut(O), unknown: impl FnMut(O)) {
         self.waiting.drain(..).for_each(|request| rejected(request.owner));
+        self.saved_waiting = 0;
         self.discard_front(self.waiting_bytes());
         self.mark_applied(u64::MAX, unknown);
     }

@@ -18,7 +18,9 @@ pub(super) fn request_memory(state: &Replicated, bytes: &[u8]) -> Option<Request
     // The import at the first start sends its commands as the internal client.
     let is_from_client = request.client != entry::INTERNAL_CLIENT
         || !matches!(request.body, RequestBody::Control(_));
-    RequestMemory::of(state, &request.body, bytes.len() as u64)
+    let expanded = request.expand();
+    let body = expanded.as_ref().map_or(request.body, |it| it.request(&request).body);
+    RequestMemory::of(state, &body, (bytes.len() + request.expansion_bytes()) as u64)
         .filter(|_| is_from_client && !is_injected(Canary::RoomIgnored))
 }
 

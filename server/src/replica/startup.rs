@@ -338,7 +338,14 @@ fn due_changes(replica: &Replica, front: &Frontend) -> ReplicatedValues {
     let others = replica.status().members().into_iter().filter(|it| it.id != replica.node_id());
     let others: Vec<_> = others.filter_map(|member| start_record_of(replica, member.id)).collect();
     let current = replicated_values(replica);
-    front.env.configured().changes(&kind, &previous.unwrap_or_default(), &others, &current)
+    let mut changes =
+        front.env.configured().changes(&kind, &previous.unwrap_or_default(), &others, &current);
+    // The flag of a new setting may be there before the upgrade is finalized.
+    let (settings, level) = (replica.machine.settings(), replica.machine.level());
+    for (name, _) in settings.all().filter(|it| !settings.all_at(level).any(|known| known == *it)) {
+        changes.remove(name);
+    }
+    changes
 }
 
 fn start_record_of(replica: &Replica, node: u64) -> Option<StartRecord> {

@@ -14,6 +14,7 @@ use steadfast_core::level_1;
 use steadfast_core::machine::Outcome;
 use steadfast_core::machine::control::Control;
 use steadfast_core::spec::Flags;
+use steadfast_core::state::Replicated;
 use steadfast_replication::api::{DriverRequest, PROPOSALS_INFLIGHT_BYTES_MAX};
 use steadfast_replication::types::PROPOSAL_WINDOW_BYTES;
 use tokio::sync::oneshot;
@@ -122,12 +123,15 @@ impl Replica {
             replies.mark_tracked(ticket);
         }
         let password = session.login.provisional(applied).filter(|_| may_be_revoked);
+        let mut saved = 0;
         self.proposals.push(deadline, ReplyTo::new(client, ticket), |open| {
             let login = (session.login.user().as_deref(), password);
             encode_as(config, open, login, (name, session.no_touch), |open| {
-                encode(open, LATEST_UNSET);
+                let context: (&Replicated, _) = (&self.machine, config.compression_level);
+                saved = self.compressor.push(context, open, |open| encode(open, LATEST_UNSET));
             });
         });
+        self.proposals.record_compression(saved);
         front.env.wake();
         front.stats.activity.leave_untimed(); // the command is timed when it is applied
         ticket
@@ -238,7 +242,7 @@ impl Replica {
     pub(crate) fn number_waiting_requests(&mut self, env: &Env) {
         while self.proposals.has_waiting()
             && self.proposals.proposals_inflight() < INFLIGHT_MAX
-            && self.proposals.bytes_inflight() < PROPOSALS_INFLIGHT_BYTES_MAX
+            && self.proposals.expanded_bytes_inflight() < PROPOSALS_INFLIGHT_BYTES_MAX
             && !self.next_request_awaits_disk_space(env)
             && !self.next_request_awaits_room(env)
         {
@@ -281,6 +285,6 @@ impl Replica {
     /// Returns the bytes that can be added before the queue is full.
     #[inline]
     pub(crate) fn queue_free_bytes(&self) -> usize {
-        QUEUE_BYTES_MAX.saturating_sub(self.proposals.waiting_bytes())
+        QUEUE_BYTES_MAX.saturating_sub(self.proposals.expanded_waiting_bytes())
     }
 }

@@ -1,5 +1,7 @@
 //! Encodes replies. Also encodes commands, for when this program acts as a client.
 
+use steadfast_core::base::compression::Frame;
+use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::number::{print_double, printed_as_int, push_int};
 use steadfast_core::base::reply::Reply;
 
@@ -38,6 +40,7 @@ fn other_bytes_max(reply: &Reply<'_>) -> usize {
         Reply::Double(_) => return DOUBLE_BYTES_MAX,
         Reply::ByProtocol(both) => return bytes_max(&both[0]).max(bytes_max(&both[1])),
         Reply::Error(error) => error.text().len(),
+        Reply::Compressed(frame) => frame.length().max(ReplyError::DAMAGED_VALUE.text().len()),
         Reply::Status(bytes)
         | Reply::Bulk(bytes)
         | Reply::Verbatim(bytes)
@@ -67,6 +70,7 @@ pub fn encode(reply: &Reply<'_>, protocol: Protocol, out: &mut Vec<u8>) {
         Reply::Error(error) => line(out, b'-', error.text()),
         Reply::Int(value) => header(out, b':', *value),
         Reply::Bulk(bytes) => bulk(out, bytes),
+        Reply::Compressed(frame) => expanded_bulk(out, *frame),
         Reply::Nil => out.extend_from_slice(if resp3 { b"_\r\n" } else { b"$-1\r\n" }),
         Reply::NilArray => out.extend_from_slice(if resp3 { b"_\r\n" } else { b"*-1\r\n" }),
         Reply::Array(replies) => all(replies, b'*', protocol, out),
@@ -133,6 +137,18 @@ fn double(out: &mut Vec<u8>, value: f64, resp3: bool) {
         }
         None if resp3 => line(out, b',', print_double(value).as_bytes()),
         None => bulk(out, print_double(value).as_bytes()),
+    }
+}
+
+fn expanded_bulk(out: &mut Vec<u8>, frame: Frame<'_>) {
+    let start = out.len();
+    header(out, b'$', frame.length() as i64);
+    out.reserve(frame.length() + 2);
+    if frame.expand_into(out) {
+        out.extend_from_slice(b"\r\n");
+    } else {
+        out.truncate(start);
+        line(out, b'-', ReplyError::DAMAGED_VALUE.text());
     }
 }
 

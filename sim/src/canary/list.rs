@@ -639,6 +639,13 @@ pub const ALL: &[CanarySpec] = &[
         &["replies", "final-state", "expiry"],
     )
     .within(50),
+    CanarySpec::new(
+        "frame-length-used",
+        InjectedBug::Product(Canary::FrameLengthUsed),
+        "commands take the length of a compressed string's frame for that of the string",
+        &["replies", "final-state", "linearizable", "stale-read"],
+    )
+    .found_in(crate::scenario::compression::NAME, 20),
     fields::KEEPS_DEADLINE,
     CanarySpec::new(
         "no-op-without-index",

@@ -19,7 +19,7 @@ pub type Items = BTreeMap<Vec<u8>, Item>;
 /// The contents are read with the server's own commands.
 pub fn items(machine: &StateMachine) -> Items {
     let read = |argv: &[&[u8]]| match machine.read(0, argv, UnixMillis(0), 0) {
-        ReadOutcome::Reply(reply) => Some(reply),
+        ReadOutcome::Reply(reply) => Some(reply.into_owned()),
         ReadOutcome::AwaitStamp(_) => None,
     };
     let Some(Reply::Array(keys)) = read(&[b"KEYS", b"*"]) else { return Items::new() };

@@ -338,7 +338,9 @@ impl Model {
             return Ok(()); // the rest of the batch is rejected
         }
         for (position, request) in (0..).zip(entry::decode_batch(&batch)) {
-            let request = request?;
+            let logged = request?;
+            let expanded = logged.expand();
+            let request = expanded.as_ref().map_or(logged, |it| it.request(&logged));
             self.position.1 += 1;
             if self.take_cancelled() {
                 continue;

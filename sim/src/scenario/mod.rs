@@ -19,6 +19,7 @@ mod calm;
 mod changing_settings;
 mod client_cache;
 mod clock_jump;
+pub mod compression;
 mod connection_storms;
 mod corrupted;
 mod deliveries;
@@ -203,6 +204,11 @@ pub const ALL: &[Scenario] = &[
         name: "fields",
         description: "swarm faults with expiring hash fields",
         plan: fields::plan,
+    },
+    Scenario {
+        name: compression::NAME,
+        description: "swarm faults with strings that each node compresses differently",
+        plan: compression::plan,
     },
     Scenario {
         name: "jobs",

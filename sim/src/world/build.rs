@@ -254,6 +254,7 @@ pub(super) fn node_config(id: u64, plan: &Plan) -> Config {
         skip_noop_writes: header.seed >= LOW_MEMORY_FIRST_SEED
             || header.scenario == NO_OPS
             || header.moves_slots,
+        compression_level: [1, 5, -3][id as usize % 3],
         // No time passes during a simulated script, so only a threshold of zero is ever reached.
         busy_reply_threshold: (header.scenario == BUSY).then_some(Duration::ZERO),
         memory_limit: header.memory_limit + if id == 1 { 0 } else { header.memory_limit / 6 },
@@ -329,6 +330,9 @@ fn replicated_settings(header: &PlanHeader) -> BTreeMap<&'static str, String> {
     let mut shared = if header.maxmemory > 0 { BTreeMap::from(settings) } else { BTreeMap::new() };
     if header.mix.kinds.contains(&WorkloadKind::Settings) {
         shared.extend([("databases", "1024".to_owned()), (CHANGING_SETTING, "1".to_owned())]);
+    }
+    if crate::scenario::compression::is_always_on(header) {
+        shared.insert("compression", "yes".to_owned());
     }
     if !header.shards.is_empty() {
         shared.insert("script-instructions-max", "1000000".to_owned()); // for runaway scripts

@@ -24,7 +24,9 @@ use steadfast_ops::import::plan::{Everything, LoadPlan, PlanDetail, Selection};
 use steadfast_ops::import::report::ImportStats;
 use steadfast_replication::ports::Clock;
 use steadfast_server::config::{Config, Persistence};
-use steadfast_server::redis_format::{RdbItem, RedisFiles, write_state};
+use steadfast_server::redis_format::{
+    ExportOptions, RdbItem, RedisFiles, export_state, write_state,
+};
 use steadfast_server::replica::sandbox::LuaSandbox;
 use tokio::time::sleep;
 
@@ -292,8 +294,9 @@ impl Operator {
         let past = LaterReplay::run(&history, (None, None), false, |state| {
             let (undo, mut file) =
                 (Undo::new(state, &target, vec![b"register:jobs".to_vec()]), Vec::new());
-            write_state(state, &mut file)
-                .map(|()| (PastSource::new(state, LaterKeys::Undo(undo.into())), file))
+            let options = ExportOptions { keeps_frames: true, ..ExportOptions::default() };
+            export_state(state, options, &mut file, &|_| ())
+                .map(|_| (PastSource::new(state, LaterKeys::Undo(undo.into())), file))
         })?;
         let (exported, replay) = past.machine;
         let (mut source, file) = exported?;
@@ -387,7 +390,8 @@ async fn load(
     let reader = FileReader { files, open: &|_| Ok(Box::new(file)) };
     let target = copier.status().await?.clone();
     let keeps_data = options.existing == ExistingData::Keep;
-    let mut plan = reader.plan(selection, PlanDetail::Sizes(keeps_data.then_some(&target)))?;
+    let kept = if keeps_data { target.clone() } else { target.clone().without_indexes() };
+    let mut plan = reader.plan(selection, PlanDetail::Sizes(&kept))?;
     if keeps_data {
         LoadPlan::check_undo_memory(&[&plan], &target)?;
         plan.assign_rooms(&target);

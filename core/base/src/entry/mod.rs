@@ -31,6 +31,9 @@
 //! request  = length u32 (of what follows) · 8 u8 · request of another kind    (`CLIENT NO-TOUCH`)
 //! request  = length u32 (of what follows) · 9 u8 · client name length u32 · client name
 //!            · request of another kind    (since level 2; always the outermost)
+//! request  = length u32 (of what follows) · 10 u8 · length u32 · argument number u32*
+//!            · request of kind 1, 2 or 5    (since level 2; inside kinds 4, 6, 8 and 9. These arguments are
+//!            frames. They are counted from 0 through all calls, and listed in ascending order)
 //! watch    = db u16 · present u8 · revision u64 · key length u32 · key
 //! call     = db u16 · argument count u32 (at least 1) · (length u32 · bytes)*
 //! ```
@@ -41,6 +44,7 @@
 pub mod aliases;
 pub mod cancel;
 mod client_name;
+mod compressed;
 mod error;
 pub mod name;
 mod once;
@@ -50,6 +54,7 @@ mod versions;
 use alloc::vec::Vec;
 
 pub use client_name::push_named;
+pub use compressed::{EXPANDED_BYTES_MAX, Expanded, compress_request};
 pub use error::EntryError;
 pub use once::{OnceId, push_once};
 pub use requests::{
@@ -225,6 +230,19 @@ pub enum RequestBody<'a> {
     Control(&'a [u8]),
 }
 
+impl<'a> RequestBody<'a> {
+    /// Returns the commands of the request.
+    #[inline]
+    pub fn calls(&self) -> impl Iterator<Item = Call<'a>> + use<'a> {
+        let (single, several) = match self {
+            Self::Command(call) => (Some(*call), None),
+            Self::Transaction(transaction) => (None, Some(transaction.calls())),
+            Self::Unblock { .. } | Self::Control(_) => (None, None),
+        };
+        single.into_iter().chain(several.into_iter().flatten())
+    }
+}
+
 /// How a blocked client is unblocked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UnblockMode {
@@ -315,6 +333,8 @@ pub struct Request<'a> {
     pub latest: UnixMillis,
     /// The action to perform.
     pub body: RequestBody<'a>,
+    /// The numbers of the arguments in `body` that are frames (see [`Self::expand`]).
+    pub frames: &'a [u8],
     /// The whole request as it is in its batch.
     pub encoded: &'a [u8],
 }
@@ -633,7 +653,7 @@ impl<'a> EntryReader<'a> {
         let mut body = EntryReader { rest: self.bytes()? };
         let encoded = &start[..start.len() - self.rest.len()];
         let (mut kind, mut principal, mut password, mut once) = (body.u8()?, None, None, None);
-        let mut no_touch = false;
+        let (mut no_touch, mut frames) = (false, &[][..]);
         // Most requests are plain commands or transactions.
         if kind > 2 {
             if kind == client_name::NAMED_KIND {
@@ -646,6 +666,10 @@ impl<'a> EntryReader<'a> {
             if kind == 4 || kind == 6 {
                 let (user, renamed) = (body.bytes()?, RenamedCommands(body.bytes()?));
                 (principal, password) = (Some(Principal { user, renamed }), body.password(kind)?);
+                kind = body.enter()?;
+            }
+            if kind == compressed::COMPRESSED_KIND {
+                frames = body.bytes()?;
                 kind = body.enter()?;
             }
             if kind == once::ONCE_KIND {
@@ -672,7 +696,7 @@ impl<'a> EntryReader<'a> {
         };
         body.end()?;
         let body = request_body;
-        Ok(Request { principal, password, once, no_touch, client, latest, body, encoded })
+        Ok(Request { principal, password, once, no_touch, client, latest, body, frames, encoded })
     }
 
     /// Reads the settings and users of a bootstrap operation.

@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 
 use super::client_name::NAMED_KIND;
+use super::compressed::COMPRESSED_KIND;
 use super::once::ONCE_KIND;
 use super::{EntryError, EntryReader, WatchedKey, framed, put_call, put_length};
 use crate::stamp::UnixMillis;
@@ -112,6 +113,9 @@ pub fn raise_latest(request: &mut [u8], latest: UnixMillis) -> Option<()> {
             (body.try_bytes()?, body.try_bytes()?, body.password(kind).ok()?);
         kind = body.enter().ok()?;
     }
+    if kind == COMPRESSED_KIND {
+        kind = body.bytes().and_then(|_| body.enter()).ok()?;
+    }
     if kind == ONCE_KIND {
         body.once_id().and_then(|_| body.enter()).ok()?;
     }
@@ -138,6 +142,9 @@ pub fn command_name(prefix: &[u8]) -> Option<&[u8]> {
         let (_user, _renamed, _password) =
             (body.try_bytes()?, body.try_bytes()?, body.password(kind).ok()?);
         kind = next_kind(&mut body)?;
+    }
+    if kind == COMPRESSED_KIND {
+        kind = body.try_bytes().and_then(|_| next_kind(&mut body))?;
     }
     if kind == ONCE_KIND {
         body.once_id().ok()?;

@@ -11,7 +11,7 @@ use crate::spec::{
 };
 use crate::state::local::lru::KeyUsage;
 use crate::txn::{Handler, Txn, View};
-use crate::types::value::Content;
+use crate::types::value::{Content, Value, ValueRef};
 
 pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
     group: CommandGroup::Generic,
@@ -48,6 +48,9 @@ const DUMP_WORK_PER_BYTE: usize = 8;
 
 fn dump<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(value) = view.value(args.bytes()?) else { return Ok(Reply::Nil) };
+    let expanded = value.as_frame().map(|_| view.string_of(value)).transpose()?;
+    let expanded = expanded.map(|text| Value::Exact(text.into()));
+    let value = expanded.as_ref().map_or(value, ValueRef::External);
     view.work().visit(value.content().tree_size().0);
     if let Content::Entries { second_tree: Some(metadata), .. } = value.content() {
         // Each consumer group, pending entry or field deadline takes several lookups.

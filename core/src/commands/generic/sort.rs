@@ -367,11 +367,10 @@ fn look_up<'a>(view: &View<'a>, pattern: &[u8], element: &Cow<'a, [u8]>) -> Opti
     };
     view.budget().try_reserve_temporary(pattern.len() + element.len()).then_some(())?;
     let key = [prefix, element, postfix].concat();
-    let found = match field {
-        Some(field) => view.get::<Hash>(&key).ok()??.get(field),
-        None => view.value(&key)?.as_string(),
-    };
-    found.map(Cow::Borrowed)
+    match field {
+        Some(field) => view.get::<Hash>(&key).ok()??.get(field).map(Cow::Borrowed),
+        None => view.string(&key).ok()?,
+    }
 }
 
 /// Parses a number like C's `strtod`: leading whitespace is skipped, an empty string is zero, and

@@ -58,7 +58,7 @@ pub(in crate::commands) fn check_repeated_keys(
     let repeated =
         keys.chunk_by(|one, other| one == other).filter(|group| group.len() > FREE_OCCURRENCES);
     let bytes = repeated.map(|group| {
-        let bytes = view.used_bytes(group[0]).unwrap_or(0) as usize;
+        let bytes = view.used_bytes(group[0]).unwrap_or(0) as usize + view.expansion_work(group[0]);
         bytes.saturating_mul(group.len() - FREE_OCCURRENCES)
     });
     cost::check_excess(

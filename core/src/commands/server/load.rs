@@ -283,7 +283,8 @@ fn status<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let shard = state.shard().into_iter().flat_map(|layout| {
         [("shard", layout.name().to_string()), ("slots", layout.served_slots().to_string())]
     });
-    let all = own.into_iter().chain(for_undo).chain(shard).chain(state.settings().all());
+    let all =
+        own.into_iter().chain(for_undo).chain(shard).chain(state.settings().all_at(state.level()));
     let all = all.map(|(name, value)| (name, Reply::bulk_owned(value)));
     Ok(fields(all.chain([("indexes", Reply::bulk_owned(indexes.join(&b'\n')))]).collect()))
 }

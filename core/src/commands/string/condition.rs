@@ -95,7 +95,7 @@ impl<'a> Condition<'a> {
         let Some(value) = view.string(key)? else { return Ok(!self.equal) };
         view.work().add_bytes(value.len());
         let is_equal = if self.by_digest {
-            let digest = digest_of(value);
+            let digest = digest_of(&value);
             if self.operand.len() != digest.len() {
                 return Err(ReplyError::from_static(
                     "ERR must be exactly 16 hexadecimal characters",
@@ -125,7 +125,7 @@ fn delex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         }
         let not_a_string =
             ReplyError::from_static("ERR Key should be of string type if conditions are specified");
-        tx.view().string(key).map_err(|_| not_a_string)?;
+        tx.view().string_length(key).map_err(|_| not_a_string)?;
         let unknown =
             ReplyError::from_static("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
         let condition = Condition::parse_next(&mut args)?.ok_or(unknown)?;
@@ -145,5 +145,5 @@ fn delifeq(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 fn digest<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let Some(value) = view.string(args.bytes()?)? else { return Ok(Reply::Nil) };
     view.work().add_bytes(value.len());
-    Ok(Reply::bulk_owned(digest_of(value)))
+    Ok(Reply::bulk_owned(digest_of(&value)))
 }

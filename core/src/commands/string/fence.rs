@@ -47,7 +47,7 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
 
 fn fence<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (key, value) = (args.bytes()?, args.bytes()?);
-    let is_held = view.string(key)? == Some(value);
+    let is_held = view.string(key)?.as_deref() == Some(value);
     let info = view.key_info(key).filter(|_| is_held);
     let token = |current_token: u64| {
         if is_injected(Canary::TokensWrapAround) { current_token % 64 } else { current_token }

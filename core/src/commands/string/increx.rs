@@ -91,7 +91,8 @@ fn increx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     }
     let mut expiry =
         expiry_arg.expiry(tx.now_with_offset(), "increx", Expiry::Clear, Expiry::Keep)?;
-    let old = tx.view().string(key)?.unwrap_or(b"0");
+    let old = tx.view().string(key)?;
+    let old = old.as_deref().unwrap_or(b"0");
     if is_float {
         tx.view().work().add_float_math(
             [Some(old), options.by, options.lower, options.upper].into_iter().flatten(),

@@ -6,6 +6,7 @@ pub(super) mod fence;
 pub(super) mod increx;
 pub(super) mod throttle;
 
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -316,7 +317,7 @@ pub(super) const FAMILY: CommandFamily<Handler> = CommandFamily {
 
 fn append(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, tail) = (args.bytes()?, args.bytes()?);
-    let length = tx.view().string(key)?.map_or(0, <[u8]>::len);
+    let length = tx.view().string_length(key)?;
     check_length(length.saturating_add(tail.len()))?;
     let length = tx.append(key, tail)?;
     tx.notify(EventClass::String, "append", key);
@@ -334,7 +335,7 @@ fn decrby(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn get<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(view.string(args.bytes()?)?.map_or(Reply::Nil, Reply::bulk))
+    view.string_reply(args.bytes()?)
 }
 
 fn getdel(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -351,7 +352,7 @@ fn getex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         expiry_arg.parse_next(&mut args, "PERSIST")?;
     }
     let Some(old) = tx.view().string(key)? else { return Ok(Reply::Nil) };
-    let old = tx.view().budget().to_owned_reply(Reply::bulk(old));
+    let old = tx.view().budget().to_owned_reply(Reply::Bulk(old));
     match expiry_arg.expiry(tx.now_with_offset(), "getex", Expiry::Clear, Expiry::Keep)? {
         Expiry::At(at) => drop(tx.set_expiry(key, Some(at))),
         Expiry::Clear if tx.view().key_info(key).is_some_and(|info| info.expires_at.is_some()) => {
@@ -372,7 +373,12 @@ fn getrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let from_end = |at: i64| if at < 0 { (length.saturating_add(at)).max(0) } else { at };
     let index = |at: i64| usize::try_from(at).unwrap_or(usize::MAX);
     let range = index(from_end(start))..index(from_end(end).min(length - 1) + 1);
-    Ok(Reply::bulk(value.get(range).unwrap_or_default()))
+    Ok(match value {
+        Cow::Borrowed(value) => Reply::bulk(value.get(range).unwrap_or_default()),
+        Cow::Owned(value) => {
+            view.budget().to_owned_reply(Reply::bulk(value.get(range).unwrap_or_default()))
+        }
+    })
 }
 
 fn getset(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
@@ -395,8 +401,8 @@ fn incrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let key = args.bytes()?;
     let work = tx.view().work();
     work.add_float_math(args.argv().iter().skip(2).copied());
-    let old = match tx.view().string(key)?.inspect(|value| work.add_float_math([*value])) {
-        Some(value) => Extended::parse(value).ok_or(ReplyError::NOT_A_FLOAT)?,
+    let old = match tx.view().string(key)?.inspect(|value| work.add_float_math([&**value])) {
+        Some(value) => Extended::parse(&value).ok_or(ReplyError::NOT_A_FLOAT)?,
         None => Extended::ZERO,
     };
     let by = args.extended()?;
@@ -409,10 +415,12 @@ fn incrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 fn lcs<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (one, other) = (args.bytes()?, args.bytes()?);
-    let (Ok(one), Ok(other)) = (view.string(one), view.string(other)) else {
+    let values = [one, other].map(|key| view.value(key));
+    if values.iter().flatten().any(|value| value.string_length().is_none()) {
         return Err(ReplyError::from_static("ERR The specified keys must contain string values"));
-    };
-    let (one, other) = (one.unwrap_or_default(), other.unwrap_or_default());
+    }
+    let [one, other] = values.map(|value| value.map(|it| view.string_of(it)).transpose());
+    let (one, other) = (&one?.unwrap_or_default(), &other?.unwrap_or_default());
     let (mut len_only, mut with_indexes, mut with_lengths, mut min_match_len) =
         (false, false, false, 0);
     while args.has_more() {
@@ -466,7 +474,7 @@ fn mget<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let keys = args.rest();
     let values = keys.iter().enumerate().map(|(position, key)| {
         view.prefetch_ahead(keys, position, |key| key);
-        view.string(key).ok().flatten().map_or(Reply::Nil, Reply::bulk)
+        view.string_reply(key).unwrap_or(Reply::Nil)
     });
     Ok(Reply::Array(values.collect()))
 }
@@ -610,7 +618,7 @@ fn setrange(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let (key, offset, bytes) = (args.bytes()?, args.int()?, args.bytes()?);
     let offset = usize::try_from(offset)
         .map_err(|_| ReplyError::from_static("ERR offset is out of range"))?;
-    let length = tx.view().string(key)?.map_or(0, <[u8]>::len);
+    let length = tx.view().string_length(key)?;
     if bytes.is_empty() {
         return Ok(Reply::Int(length as i64));
     }
@@ -621,13 +629,13 @@ fn setrange(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 }
 
 fn strlen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    Ok(Reply::Int(view.string(args.bytes()?)?.map_or(0, |value| value.len() as i64)))
+    Ok(Reply::Int(view.string_length(args.bytes()?)? as i64))
 }
 
 /// Returns the string at `key` as an owned reply, or nil if the key does not exist.
 fn old_value(tx: &Txn<'_>, key: &[u8]) -> Result<Reply<'static>> {
     let view = tx.view();
-    Ok(view.string(key)?.map_or(Reply::Nil, |old| view.budget().to_owned_reply(Reply::bulk(old))))
+    Ok(view.string(key)?.map_or(Reply::Nil, |old| view.budget().to_owned_reply(Reply::Bulk(old))))
 }
 
 pub(super) fn set_value(tx: &mut Txn<'_>, key: &[u8], value: &[u8], expiry: Expiry) {
@@ -663,7 +671,7 @@ pub(super) fn notify_write(tx: &mut Txn<'_>, event: &'static str, key: &[u8], ex
 
 fn increment_by(tx: &mut Txn<'_>, key: &[u8], by: i64) -> Result<Reply<'static>> {
     let old = match tx.view().string(key)? {
-        Some(value) => parse_int(value).ok_or(ReplyError::NOT_AN_INTEGER)?,
+        Some(value) => parse_int(&value).ok_or(ReplyError::NOT_AN_INTEGER)?,
         None => 0,
     };
     let overflow = ReplyError::from_static("ERR increment or decrement would overflow");

@@ -56,7 +56,7 @@ fn throttle(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     }
     let now = i128::from(tx.now().0) * NANOS_PER_MILLI;
     let empty_at = match tx.view().string(key)? {
-        Some(value) => i128::from(parse_int(value).ok_or(ReplyError::NOT_AN_INTEGER)?),
+        Some(value) => i128::from(parse_int(&value).ok_or(ReplyError::NOT_AN_INTEGER)?),
         None => now,
     };
     // An imported value is relative to another server's clock. The key's deadline was converted to

@@ -14,7 +14,6 @@ use alloc::vec::Vec;
 pub(super) use moves::detach;
 
 use super::Sink;
-use super::calls::calls_of;
 use super::control::{Control, DefinitionsCopy, Settle};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::error::{ReplyError, Result};
@@ -79,7 +78,7 @@ pub(super) fn check_request<'e>(
             slot = merge_slots(slot, Some(slot_of(watch.key)))?;
         }
     }
-    for call in calls_of(&request.body) {
+    for call in request.body.calls() {
         call.argv_into(argv);
         if let Ok(spec) = resolve(argv) {
             slot = merge_slots(slot, slot_of_command(spec, argv)?)?;

@@ -1,5 +1,6 @@
 //! Compares a loaded value with the value that its key already has.
 
+use crate::base::compression::Frame;
 use crate::base::cost::Work;
 use crate::base::key_hash::SLOTS;
 use crate::base::xxh3::{xxh3_64, xxh3_128_with_seed};
@@ -60,7 +61,14 @@ pub(super) fn is_equal(loaded: &Value, existing: &Value, work: &Work) -> bool {
             digest(ValueRef::External(loaded)) == digest(ValueRef::External(existing))
         }
         (Value::Json(loaded), Value::Json(existing)) => loaded.text() == existing.text(),
-        _ => loaded.as_string().is_some_and(|bytes| existing.as_string() == Some(bytes)),
+        (Value::Compressed(loaded), Value::Compressed(existing)) if loaded == existing => true,
+        (Value::Compressed(loaded), _) => {
+            work.expand(Frame(loaded).length());
+            Frame(loaded)
+                .expand()
+                .is_some_and(|it| ValueRef::External(existing).is_string(&it, work))
+        }
+        _ => loaded.as_string().is_some_and(|it| ValueRef::External(existing).is_string(it, work)),
     }
 }
 

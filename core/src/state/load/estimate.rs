@@ -9,6 +9,7 @@ use crate::base::key_hash::slot_of;
 use crate::base::meter::Meter;
 use crate::base::stamp::{NEVER, WallOffset};
 use crate::base::xxh3::{xxh3_64, xxh3_128_with_seed};
+use crate::entry::SEMANTICS_LEVEL;
 use crate::keyspace::changed_keys::INDEXED_DB;
 use crate::keyspace::slot::GROUP_SLOTS;
 use crate::keyspace::{is_charged, slot_table_bytes};
@@ -60,7 +61,8 @@ impl SizeEstimator {
     ) -> Option<u64> {
         let (state, key) = (&self.state, header.key);
         state.budget().start(0, u64::MAX);
-        let decoder = RdbDecoder::new(encoded, state.budget(), state.work());
+        let decoder =
+            RdbDecoder::new(encoded, state.budget(), state.work()).with_frames(SEMANTICS_LEVEL);
         let value = decoder.for_load(part != ValuePart::Whole, 0).value(WallOffset(0))?;
         if is_charged(db) {
             self.groups.insert((db, usize::from(slot_of(key)) / GROUP_SLOTS));

@@ -270,6 +270,7 @@ impl<'a> KeyLoader<'a> {
     fn decode(&self, encoded: &[u8], is_part: bool) -> Step<Value> {
         RdbDecoder::new(encoded, self.state.budget(), self.state.work())
             .for_load(is_part, self.delay_ms())
+            .with_frames(self.state.level)
             .value(self.state.stamp.wall_offset)
             .ok_or(LoadOutcome::Invalid)
     }

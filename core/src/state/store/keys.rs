@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use super::State;
 use crate::base::budget::NAME_COPIES;
 use crate::base::canary::{Canary, is_injected};
+use crate::base::compression::LENGTHS;
 use crate::base::stamp::NEVER;
 use crate::keyspace::Location;
 use crate::keyspace::locks::TOKEN_BYTES_MAX;
@@ -102,13 +103,25 @@ impl State {
                     state.save_for_undo(location, old, OldValueKind::Independent);
                 }
                 _ => {
-                    let value = Value::string(bytes);
+                    let value = state.string_value(bytes, role);
                     let record =
                         Record { value, expires_at, modified_revision, fencing_token, role };
                     state.put_at(db, key, found, record);
                 }
             }
         });
+    }
+
+    /// Returns the value to store for a string. It is compressed if the request has logged it that way.
+    #[inline]
+    fn string_value(&self, bytes: &[u8], role: Option<KeyRole>) -> Value {
+        let is_candidate = LENGTHS.contains(&bytes.len()) && role != Some(KeyRole::FAIR_LOCK);
+        let expanded = self.request.expanded.as_ref().filter(|_| is_candidate);
+        let frame = expanded.and_then(|(expanded, _)| {
+            self.work().add_bytes(bytes.len() * (1 + expanded.frame_count().bit_width() as usize));
+            expanded.frame_of(bytes)
+        });
+        frame.map_or_else(|| Value::string(bytes), |frame| Value::Compressed(frame.0.into()))
     }
 
     /// Increments the revision and wakes the key's blocked requests. Returns the key's location, or
@@ -375,14 +388,14 @@ impl State {
 /// a TTL extends a lock. A script can take a lock without `NX`, so any short string counts too.
 #[inline]
 fn extended_lock(
-    state: &Replicated,
+    state: &State,
     location: Location,
     value: &[u8],
     expires_at: u64,
 ) -> Option<(u64, Option<KeyRole>)> {
     let record = state.keyspace.item(location).record;
     let is_extended = (record.role.is_some() || value.len() <= TOKEN_BYTES_MAX)
-        && record.value.as_string() == Some(value)
+        && record.value.is_string(value, state.work())
         && record.is_live(state.stamp.time.0);
     let role = || started_lock(state, record.role, expires_at).or(record.role);
     is_extended.then(|| (record.fencing_token, role()))

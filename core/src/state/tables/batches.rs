@@ -166,8 +166,8 @@ fn take_key(state: &mut State, location: Location, fields: &mut FieldWriter) -> 
     state.work().write(value.len());
     if item.record.value.as_string().is_none() {
         // An abort must be able to load the value back.
-        let decode =
-            || RdbDecoder::new(&value, budget, state.work()).value(WallOffset(0)).map(drop);
+        let mut decoder = RdbDecoder::new(&value, budget, state.work()).with_frames(state.level);
+        let decode = || decoder.value(WallOffset(0)).map(drop);
         budget.temporarily(decode).ok_or(MoveFailure::Invalid)?;
     }
     let bytes = item.key.len() + value.len() + 6 * size_of::<u64>();
@@ -263,7 +263,9 @@ fn load_key(
     let value_offset =
         if is_injected(Canary::MoveKeepsFieldTimes) { WallOffset(0) } else { offset };
     state.budget().reserve(KEY_BYTES + key.len())?;
-    let value = RdbDecoder::new(value, state.budget(), state.work()).value(value_offset);
+    let value = RdbDecoder::new(value, state.budget(), state.work())
+        .with_frames(state.level)
+        .value(value_offset);
     let value = value.ok_or(MoveFailure::Invalid)?;
     let role = role.filter(|role| role.suits(value.type_name()));
     let expires_at = if at == NEVER { NEVER } else { offset.to_log(at).0 };

@@ -65,6 +65,7 @@ impl FieldWriter {
             Reply::Bool(value) => self.number(5).number(u64::from(*value)),
             Reply::Status(text) => self.number(6).bytes(text),
             Reply::Bulk(bytes) => self.number(7).bytes(bytes),
+            Reply::Compressed(_) => self.reply(&reply.clone().into_owned()),
             Reply::Verbatim(text) => self.number(8).bytes(text),
             Reply::VerbatimAs(format, text) => self.number(9).bytes(format).bytes(text),
             Reply::BigNumber(digits) => self.number(10).bytes(digits),

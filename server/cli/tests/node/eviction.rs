@@ -27,7 +27,7 @@ fn set_all(client: &mut Client, keys: std::ops::Range<u32>) {
 #[test]
 fn eviction_keeps_locks_and_queues() {
     let dir = TempDir::new();
-    let flags = ["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru"];
+    let flags = ["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru", "--compression", "no"];
     let mut node = Node::start(dir.path(), &flags);
     let mut client = node.client();
     assert_eq!(query(&mut client, "SET lock:job token NX EX 600"), "OK");
@@ -116,7 +116,8 @@ fn queued_transaction_is_aborted_when_memory_fills() {
 
 #[test]
 fn leader_evicts_for_all_nodes() {
-    let cluster = Cluster::start(&["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lfu"]);
+    let flags = ["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lfu", "--compression", "no"];
+    let cluster = Cluster::start(&flags);
     let mut clients: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
     for round in 0..15 {
         for client in &mut clients {

@@ -49,7 +49,7 @@ fn few_large_values_are_found_among_many_protected_keys() {
     let pairs: Vec<_> = (0..50).map(|it| format!("named:{it}:# 1")).collect();
     flood(&mut client, 1000, &format!("MSET {}", pairs.join(" ")));
     let limit = metric(&node, "used_memory") + 45_000;
-    assert_eq!(query(&mut client, &format!("CONFIG SET maxmemory {limit}")), "OK");
+    assert_eq!(query(&mut client, &format!("CONFIG SET maxmemory {limit} compression no")), "OK");
     for page in 0..30 {
         assert_eq!(query(&mut client, &format!("SET page:{page} {value} EX 3600")), "OK");
     }

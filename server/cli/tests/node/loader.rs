@@ -9,7 +9,9 @@ use steadfast_server::resp::encode_command;
 
 use crate::harness::{Node, TempDir, query, steadfast, wait_for, wait_for_log};
 
-const CACHE: [&str; 4] = ["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"];
+/// The sizes in these tests are those without compression.
+const CACHE: [&str; 6] =
+    ["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru", "--compression", "no"];
 const UNDO: &str = "undo --dir";
 /// The exit code of a load that has left out keys.
 const LEFT_OUT: i32 = 3;
@@ -51,22 +53,22 @@ fn pipe(node: &Node, line: &str, path: &str, bytes: &[u8]) -> Child {
     tool
 }
 
-struct Site {
-    node: Node,
-    dir: TempDir,
+pub(crate) struct Site {
+    pub(crate) node: Node,
+    pub(crate) dir: TempDir,
 }
 
 impl Site {
-    fn new(flags: &[&str]) -> Self {
+    pub(crate) fn new(flags: &[&str]) -> Self {
         Self::on(TempDir::new(), flags)
     }
 
-    fn on(dir: TempDir, flags: &[&str]) -> Self {
+    pub(crate) fn on(dir: TempDir, flags: &[&str]) -> Self {
         Self { node: Node::start(dir.path(), flags), dir }
     }
 
     /// Runs commands that are separated by semicolons, and returns the last reply.
-    fn run(&self, lines: &str) -> String {
+    pub(crate) fn run(&self, lines: &str) -> String {
         let mut client = self.node.client();
         lines.split("; ").fold(String::new(), |_, line| query(&mut client, line))
     }
@@ -88,7 +90,7 @@ impl Site {
         (0..25).for_each(|round| self.fill(&format!("SET newest:{round}:#"), 20));
     }
 
-    fn number(&self, field: &str) -> usize {
+    pub(crate) fn number(&self, field: &str) -> usize {
         self.node.info(field).and_then(|it| it.parse().ok()).expect("INFO has the field")
     }
 
@@ -98,14 +100,14 @@ impl Site {
             .expect("a number")
     }
 
-    fn backup(&self) -> PathBuf {
+    pub(crate) fn backup(&self) -> PathBuf {
         let file = self.dir.path().join("backup.rdb");
         tool(&self.node, "backup", &file, 0);
         file
     }
 
     #[track_caller]
-    fn undo(&self, exit_code: i32) -> String {
+    pub(crate) fn undo(&self, exit_code: i32) -> String {
         tool(&self.node, UNDO, self.dir.path(), exit_code)
     }
 
@@ -264,7 +266,7 @@ fn first_start_evicts_whole_keys_of_a_larger_volume() {
 #[test]
 fn undo_on_a_full_cache_keeps_later_writes_and_queues() {
     for policy in ["allkeys-lru", "allkeys-random"] {
-        let site = Site::new(&["--maxmemory", "4mb", "--maxmemory-policy", policy]);
+        let site = Site::new(&[&CACHE[..], &["--maxmemory-policy", policy]].concat());
         site.fill("RPUSH jobs", 500);
         site.fill("SET old:#", 1400);
         site.run("FLUSHALL");

@@ -15,6 +15,7 @@ mod clients;
 mod clocks;
 mod cluster;
 mod command_info;
+mod compression;
 mod databases;
 mod dev;
 mod diagnostics;

@@ -13,12 +13,16 @@ pub(super) fn render(cluster: &ClusterStatus) -> Markup {
         Usage { used: info.number("used_memory"), limit: info.number("maxmemory_effective") },
         info.text("maxmemory_policy"),
     );
+    let note = match info.number("compression_saved_memory") {
+        0 => format!("Policy {policy}"),
+        saved => format!("Policy {policy}. Compression saves {}", bytes(saved)),
+    };
     let memory = fullest(cluster, |node| Some(node.memory));
     let disk = fullest(cluster, |node| node.disk.filter(|disk| disk.used > 0));
     html! {
         dl #resources .card.summary {
             // A cache that evicts is meant to be full.
-            (gauge("Data", data, &format!("Policy {policy}"), policy == "noeviction"))
+            (gauge("Data", data, &note, policy == "noeviction"))
             @if let Some((usage, node)) = memory { (gauge("Process memory", usage, &node, true)) }
             @if let Some((usage, node)) = disk {
                 (gauge("Disk", usage, &format!("{} free. {node}", bytes(usage.limit - usage.used)), true))

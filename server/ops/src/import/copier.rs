@@ -12,6 +12,7 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::entry::FIRST_LEVEL;
 use steadfast_core::shard::{SlotSet, revision_at};
 use steadfast_core::state::load::LoadRoom;
+use steadfast_core::state::settings::Settings;
 use steadfast_replication::ports::{LocalBoxFuture, Stream};
 use steadfast_server::commands::{is_known, syntax_error};
 use steadfast_server::errors::{NO_LOCAL_DISK, NO_PASSWORD_CONFIGURED};
@@ -20,6 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ImportError;
 use super::account::{Account, SourceKeys};
+use super::compression::LoadCompression;
 use super::eviction::{Effect, EvictedKeys};
 use super::expiry::postpone_in_command;
 use super::feed::{Batches, ImportStep};
@@ -110,6 +112,7 @@ pub struct Copier {
     /// target's warning of it.
     follows_unfinished_load: bool,
     packer: KeyPacker,
+    compression: LoadCompression,
     /// The commands to run after the last key, each with its database.
     deferred: Vec<(u64, Argv)>,
     /// The indexes and aliases to create after the last key.
@@ -135,6 +138,7 @@ impl Copier {
             holds_slots: false,
             follows_unfinished_load: false,
             packer: KeyPacker::default(),
+            compression: LoadCompression::default(),
             deferred: Vec::new(),
             deferred_indexes: Vec::new(),
             db: 0,
@@ -246,6 +250,7 @@ impl Copier {
                 _ => SourceKeys::All,
             });
             self.packer = KeyPacker::new(options.room);
+            self.compression = LoadCompression::of(&self.status);
             self.stats.target_shards = Vec::from_iter(self.status.shard().map(str::to_owned));
             self.filter = self.status.shard().map(|_| ShardFilter::new(self.status.slots()));
             self.options = options;
@@ -482,6 +487,9 @@ impl Copier {
         step: &'a ImportStep,
     ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
         Box::pin(async move {
+            if let ImportStep::Item(item) = step {
+                self.compression.observe(item); // the filter drops the settings
+            }
             let filter = self.filter.as_mut().ok_or(ImportError::Protocol)?;
             for step in filter.select(step, !self.options.skips_definitions)? {
                 self.apply_step(step).await?;
@@ -557,6 +565,7 @@ impl Copier {
     }
 
     async fn apply_item(&mut self, item: RdbItem) -> Result<(), ImportError> {
+        self.compression.observe(&item);
         match item {
             RdbItem::Key(entry) => self.send_key(&entry).await?,
             RdbItem::Unsupported { db, key, kind } => {
@@ -615,7 +624,10 @@ impl Copier {
             self.stats.record_omitted("settings without a value".to_owned(), &display_key(text));
             return Ok(());
         };
-        if self.status.text(&name) == value {
+        // A target at level 1 lacks the later settings, and behaves as it always has.
+        let is_later = Settings::default().all_at(self.status.level()).all(|(it, _)| it != name)
+            && Settings::default().all().any(|(it, _)| it == name);
+        if self.status.text(&name) == value || is_later {
             return Ok(());
         }
         self.stats
@@ -648,6 +660,7 @@ impl Copier {
             }
             return Ok(());
         }
+        let entry = &*self.compression.apply(entry);
         if KeyPacker::is_large(entry) {
             for command in self.packer.take().into_iter().chain(self.packer.parts(entry)) {
                 self.target.send_keys(command, &mut self.stats).await?;

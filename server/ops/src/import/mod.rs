@@ -9,6 +9,7 @@
 //! what a restore lacks. The node's side is `core/src/state/load`.
 
 mod account;
+mod compression;
 pub mod copier;
 mod error;
 mod eviction;

@@ -10,6 +10,7 @@ use steadfast_core::state::load::{KeyId, LoadMode, LoadRoom, SizeEstimator};
 use steadfast_server::redis_format::{RdbEntry, RdbItem};
 
 use super::ImportError;
+use super::compression::LoadCompression;
 use super::metadata::{Argv, Definition, split_setting};
 use super::report::ImportStats;
 use super::status::TargetStatus;
@@ -66,9 +67,9 @@ pub struct Everything(pub LoadMode);
 pub enum PlanDetail<'a> {
     /// Only the order of the keys is needed.
     Order,
-    /// All values and commands are verified. The sizes include the search indexes of this target, if
-    /// it keeps them.
-    Sizes(Option<&'a TargetStatus>),
+    /// All values and commands are verified. The sizes are those on this target, with its search
+    /// indexes and its compression.
+    Sizes(&'a TargetStatus),
 }
 
 impl Selection for Everything {
@@ -125,6 +126,7 @@ pub(super) struct Planner {
     plan: LoadPlan,
     /// `None` if only the order of the keys is needed.
     estimator: Option<SizeEstimator>,
+    compression: LoadCompression,
     /// The pass of the current key, and its bytes so far.
     current: (Pass, u64),
 }
@@ -146,16 +148,17 @@ impl Planner {
             settings: BTreeMap::new(),
             found: ImportStats::default(),
         };
+        let mut compression = LoadCompression::default();
         let estimator = match detail {
             PlanDetail::Order => None,
             PlanDetail::Sizes(target) => {
                 let mut estimator = SizeEstimator::default();
-                plan.other_indexes = target.map_or_default(TargetStatus::indexes);
+                (plan.other_indexes, compression) = (target.indexes(), LoadCompression::of(target));
                 plan.other_indexes.iter().for_each(|args| add_index(&mut estimator, args));
                 Some(estimator)
             }
         };
-        Self { plan, estimator, current: (Pass::Data, 0) }
+        Self { plan, estimator, compression, current: (Pass::Data, 0) }
     }
 
     /// Returns whether the value of the next key is needed.
@@ -176,7 +179,10 @@ impl Planner {
                 plan.found.record_unsupported(*db, key, kind);
             }
             RdbItem::Library(code) => plan.definitions.libraries.push(code.clone()),
-            RdbItem::Setting(text) => plan.settings.extend(split_setting(text)),
+            RdbItem::Setting(text) => {
+                plan.settings.extend(split_setting(text));
+                self.compression.observe(item);
+            }
             RdbItem::Definition(line) => {
                 if let Some(Definition::Index(args)) = Definition::parse(line)
                     && let Some(estimator) = &mut self.estimator
@@ -200,6 +206,7 @@ impl Planner {
             plan.largest_element = plan.largest_element.max(entry.decoded_bytes as u64);
         }
         if let Some(estimator) = &mut self.estimator {
+            let entry = self.compression.apply(entry);
             let value = (&entry.payload[..], entry.part);
             match estimator.key_bytes(entry.db as usize, &entry.header(), value) {
                 Some(part_bytes) => *bytes += part_bytes,

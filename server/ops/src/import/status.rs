@@ -41,6 +41,13 @@ impl TargetStatus {
         self
     }
 
+    /// Returns the status that the target will have once its search indexes are dropped.
+    #[must_use]
+    pub fn without_indexes(mut self) -> Self {
+        self.0.remove("indexes");
+        self
+    }
+
     /// Returns the ID of the target's cluster.
     pub fn cluster_id(&self) -> u128 {
         u128::from_str_radix(self.text("cluster-id"), 16).unwrap_or(0)

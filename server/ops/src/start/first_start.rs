@@ -42,6 +42,7 @@ use crate::import::metadata::BackupUsers;
 use crate::import::plan::{Everything, PlanDetail};
 use crate::import::report::{ImportStats, counted};
 use crate::import::source::OpenFiles;
+use crate::import::status::TargetStatus;
 
 /// The marker file that exists in the data directory during an import.
 pub const MARKER_FILE: &str = "import-under-way";
@@ -141,7 +142,11 @@ fn files_to_import(
         // complete.
         OpenFiles::open(files.clone())
             .and_then(|files| {
-                files.plan(Box::new(Everything::default()), PlanDetail::Sizes(None), &|_| ())
+                files.plan(
+                    Box::new(Everything::default()),
+                    PlanDetail::Sizes(&TargetStatus::default()),
+                    &|_| (),
+                )
             })
             .map_err(|error| ImportError::Verification(error.into()))?;
         return Ok(Some(files));

@@ -65,6 +65,8 @@ const FIELDS: &[MetricMapping] = &[
     ("used_memory_spilled", "steadfast_memory_spilled_bytes", Gauge, 1.0),
     ("evict_protection_lifted", "steadfast_evict_protection_lifted", Gauge, 1.0),
     ("evict_protection_refusing", "steadfast_evict_protection_rejecting_writes", Gauge, 1.0),
+    ("compressed_keys", "steadfast_compressed_keys", Gauge, 1.0),
+    ("compression_saved_memory", "steadfast_compression_saved_bytes", Gauge, 1.0),
     ("used_memory_lock_like", "steadfast_memory_lock_like_bytes", Gauge, 1.0),
     ("used_memory_without_ttl", "steadfast_memory_without_ttl_bytes", Gauge, 1.0),
     ("allocator_active", "redis_allocator_active_bytes", Gauge, 1.0),

@@ -134,6 +134,15 @@ fn summary(machine: &StateMachine, args: &ExportArgs, keys: ExportedKeys, note: 
     let module = if needs_module { " with the JSON module" } else { "" };
     let mut lines =
         vec![format!("wrote {written} keys to {file}, for {server} and later{module}{note}")];
+    if let saved @ 1.. = machine.memory_stats().saved_bytes {
+        let megabytes = |bytes: u64| bytes.div_ceil(1_000_000);
+        lines.push(format!(
+            "note: Redis will need at least {} MB of memory for these keys. They take {} MB here, \
+             because strings are compressed",
+            megabytes(machine.used_bytes() + saved),
+            megabytes(machine.used_bytes())
+        ));
+    }
     if compatibility == RdbCompatibility::Redis74 {
         let text = "note: Valkey cannot load this file, because hash fields have TTLs. For Valkey, \
                     export again with --valkey";
@@ -204,6 +213,7 @@ fn write(machine: &StateMachine, args: &ExportArgs, path: &Path) -> io::Result<E
     let progress = Progress::start("exporting", Unit::Items("keys"), Some(total));
     let options = ExportOptions {
         skips_json: args.skip_json,
+        keeps_frames: false,
         compatibility: Some(args.compatibility(machine)),
         temporary_dir: Some(args.output_dir()),
     };

@@ -98,13 +98,12 @@ impl Part {
         self.input == 0 && self.target == 0
     }
 
-    /// Verifies the input, and plans the load of the selected items. `target` is `None` if its
-    /// search indexes are dropped first.
+    /// Verifies the input, and plans the load of the selected items.
     pub(super) fn plan(
         &self,
         inputs: &[Input],
         mut selection: Box<dyn Selection>,
-        target: Option<&TargetStatus>,
+        target: &TargetStatus,
     ) -> Result<LoadPlan, TransferError> {
         if self.slots != SlotSet::all() {
             selection = Box::new(InSlots(self.slots.clone(), selection));
@@ -290,10 +289,11 @@ async fn load(
     Load::begin(&targets, CopyOptions { existing, ..CopyOptions::default() }).await?;
     let mut plans = Vec::new();
     for part in &parts {
-        let kept = (!is_emptied).then_some(&targets[part.target].status);
+        let status = targets[part.target].status.clone();
+        let status = if is_emptied { status.without_indexes() } else { status };
         let size = inputs[part.input].files.bytes(None);
         let selection = Box::new(Everything(filter.replace_mode()));
-        plans.push(size.map(|_| part.plan(&inputs, selection, kept)).transpose()?);
+        plans.push(size.map(|_| part.plan(&inputs, selection, &status)).transpose()?);
     }
     if has_shards && options.has_commands {
         check_commands(inputs[0].files.clone()).await.map_err(unchanged)?;

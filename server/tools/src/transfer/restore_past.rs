@@ -160,7 +160,7 @@ fn plan_parts(
         let (origin, target) = (&origins[part.input], &targets[part.target]);
         let (source, now_ms) = (Arc::clone(&origin.source), SystemClock.wall_ms());
         let selection = PastSelection::new(filter.clone(), source, &target.status, now_ms);
-        let plan = part.plan(inputs, Box::new(selection), Some(&target.status))?;
+        let plan = part.plan(inputs, Box::new(selection), &target.status)?;
         plan.check_databases(&target.status).map_err(files::unchanged)?;
         steps.push((part, plan, is_undo.then_some(origin.position.index + 1)));
     }
@@ -336,7 +336,8 @@ fn write_file(state: &State, dir: &Path) -> io::Result<OpenFiles> {
     let keys: usize = state.databases_in_use().map(|db| state.key_count(db)).sum();
     let progress = Progress::start("exporting", Unit::Items("keys"), Some(keys as u64));
     let mut file = BufWriter::new(TempFile::new_in(dir)?);
-    let options = ExportOptions { temporary_dir: Some(dir), ..ExportOptions::default() };
+    let options =
+        ExportOptions { temporary_dir: Some(dir), keeps_frames: true, ..ExportOptions::default() };
     export_state(state, options, &mut file, &|keys| progress.set_done(keys))?;
     Ok(OpenFiles::rdb("the temporary file", file.into_inner()?.into_file()))
 }
