@@ -109,7 +109,7 @@ pub fn frame_decode(input: &[u8]) {
         0,
         &[b"SET", b"key", &vec![0; input.len() + 600]],
     );
-    let request = entry::compress_request(&request, &mut |_, _| Some(input.to_vec()));
+    let request = entry::compress_request(&request, |_, _| Some(input.to_vec()));
     request.iter().for_each(|request| entry_decode(request));
 }
 

@@ -100,7 +100,8 @@ def compare(options, seed):
     policy = ["--maxmemory-policy", options.policy]
     flags = ["--memory-limit", "256mb", "--maxmemory", "256mb", *policy]
     with Processes() as processes:
-        nodes = Cluster(processes, options.steadfast, flags).nodes if seed % 2 else [Node(processes, options.steadfast, flags).start().wait()]
+        own = [*flags, "--compression", "no"]  # the values are repeated letters
+        nodes = Cluster(processes, options.steadfast, own).nodes if seed % 2 else [Node(processes, options.steadfast, own).start().wait()]
         limit = int(Client(nodes[0].port).info("maxmemory_effective"))
         mix = Mix(seed, limit)
         ours, errors, is_intact = run(mix, [node.port for node in nodes])

@@ -119,7 +119,8 @@ def main():
         results = [longest_iteration_ms(node, client, "UNLINK", *write_passages(client)) for _ in range(options.rounds)]
         report(f"UNLINK of {PASSAGES} indexed texts", results, INDEXED_STALL_MS_MAX)
         for value_bytes, count, limit in ((3500, 50_000, STALL_MS_MAX), (100, 1_500_000, EVICTION_STALL_MS_MAX)):
-            node = Node(processes, options.steadfast, ["--appendfsync", "no", "--maxmemory", "160mb", "--maxmemory-policy", "allkeys-lru"])
+            flags = ["--appendfsync", "no", "--maxmemory", "160mb", "--maxmemory-policy", "allkeys-lru", "--compression", "no"]
+            node = Node(processes, options.steadfast, flags)
             client = Client(node.start().wait().port)
             fill(client, count, "MSET", "key:{0} " + "v" * value_bytes)
             wait_until("the snapshot is complete", lambda: client.info("aof_rewrite_in_progress") == "0")

@@ -113,7 +113,7 @@ def main():
             if options.cluster:
                 node = Cluster(processes, options.steadfast, flags).followers()[0]
             else:
-                node = Node(processes, options.steadfast, [*flags, "--appendfsync", "no"]).start().wait()
+                node = Node(processes, options.steadfast, [*flags, "--appendfsync", "no", "--compression", "no"]).start().wait()
             ours, is_intact = measure("Steadfast", node.port, workload, trace, maxmemory)
             redis = RedisServer(processes, flags, binary=options.redis).start().wait()
             theirs, _ = measure("Redis", redis.port, workload, trace, maxmemory)

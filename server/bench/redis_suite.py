@@ -52,7 +52,7 @@ def run_unit(options, unit, skipped):
         if options.server.endswith("-server"):
             server = RedisServer(processes, binary=options.server)
         else:
-            server = Node(processes, options.server, ["--appendfsync", "no"])
+            server = Node(processes, options.server, ["--appendfsync", "no", "--compression", "yes"])
         server.start().wait()
         # The suite writes into its own directory, so each unit gets a copy.
         root = processes.directory / "suite"

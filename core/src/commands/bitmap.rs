@@ -3,7 +3,6 @@
 //! Bit 0 is the most significant bit of the first byte, and bits past the end of the string read
 //! as 0. The algorithms are in `crate::types::bitmap`. Test scripts: tests/scripts/bitmap.
 
-use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
@@ -269,16 +268,9 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         tx.overwrite(key, last, &[0])?;
     }
     let (mut replies, mut has_changed) = (Vec::new(), false);
-    // A compressed string is expanded once. Its first change stores it uncompressed.
-    let mut expanded: Option<Vec<u8>> = None;
     for BitfieldOp { encoding, offset, change } in operations {
-        let value = match &expanded {
-            Some(text) => &text[..],
-            None => match tx.view().string(key)?.unwrap_or_default() {
-                Cow::Borrowed(value) => value,
-                Cow::Owned(text) => &expanded.insert(text)[..],
-            },
-        };
+        let view = tx.view();
+        let value = &view.budget().temporarily(|| view.string(key))?.unwrap_or_default();
         let old = encoding.read(value, offset);
         let (new, result) = match change {
             None => (None, Some(old)),
@@ -296,7 +288,6 @@ fn bitfield(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         if new != old {
             let (at, bytes) = encoding.encode_at(value, offset, new);
             tx.overwrite(key, at, &bytes)?;
-            expanded = None;
             if grows.is_some() && !has_changed {
                 tx.count_two_changes_as_one();
             }
@@ -350,8 +341,8 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     view.work().add_bytes(length + lengths().sum::<usize>());
     view.budget().reserve(length)?;
     let mut result = alloc::vec![0; length];
-    for (position, (value, _)) in values.iter().enumerate() {
-        let value = view.budget().temporarily(|| view.string_of(*value))?;
+    for (position, ((value, _), key)) in values.iter().zip(keys).enumerate() {
+        let value = view.budget().temporarily(|| view.string_of(key, *value))?;
         if position == 0 {
             result[..value.len()].copy_from_slice(&value);
         } else {

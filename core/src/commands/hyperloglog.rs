@@ -1,7 +1,6 @@
 //! HyperLogLog commands. `crate::types::hyperloglog` describes the string format. Test scripts:
 //! tests/scripts/hyperloglog.
 
-use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::options::reply_limit::{STRING_WORK_PER_BYTE, check_repeated_keys};
@@ -13,7 +12,7 @@ use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
 };
 use crate::state::notify::EventClass;
-use crate::txn::{Expiry, Handler, Txn, View};
+use crate::txn::{Expiry, Handler, Text, Txn, View};
 use crate::types::hyperloglog::{self as sketch, CorruptHll, Registers};
 
 /// An upper bound on the length of a valid sparse HyperLogLog: at most two bytes per register, plus
@@ -98,7 +97,7 @@ impl From<CorruptHll> for ReplyError {
 }
 
 /// Returns the string at `key`, or an error if it is not a HyperLogLog.
-fn get_hll<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
+fn get_hll<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Text<'a>>> {
     let Some(bytes) = view.string(key)? else { return Ok(None) };
     if !sketch::is_valid(&bytes) {
         return Err(ReplyError::from_static(

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 
 use super::handler::AbortReason;
 use super::script_reads::is_logged_read;
+use crate::base::compression::Frame;
 use crate::base::cost::BYTES_PER_INSTRUCTION;
 use crate::base::error::{ReplyError, Result};
 use crate::base::reply::Reply;
@@ -125,7 +126,8 @@ fn named_bytes(state: &State, transaction: &Transaction<'_>) -> u64 {
             if let Some((location, item)) = state.keyspace.find_item(usize::from(call.db), key)
                 && seen.insert((call.db, location.slot, location.position))
             {
-                bytes += item.used_bytes();
+                let expanded = item.record.value.as_frame().map_or(0, Frame::length);
+                bytes += item.used_bytes() + expanded as u64;
             }
         }
     }

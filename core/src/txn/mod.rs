@@ -31,6 +31,7 @@ pub use handler::{
 };
 pub(crate) use indexes::SearchUser;
 pub use monitor::{RunningScript, Sandbox, ScriptMonitor};
+pub use strings::Text;
 
 use alloc::sync::Arc;
 
@@ -533,6 +534,7 @@ impl<'a> Txn<'a> {
         engine: &'a mut dyn ScriptEngine,
         (monitor, command): (&'a mut dyn ScriptMonitor, &'a [&'a [u8]]),
     ) -> Self {
+        state.local.last_expansion.begin_command();
         debug_assert!(now >= state.last_stamp().time, "log time never goes back");
         let script = ScriptContext::default();
         Self {

@@ -1,7 +1,8 @@
 //! String operations for command handlers.
 
-use alloc::borrow::Cow;
+use alloc::rc::Rc;
 use alloc::vec::Vec;
+use core::ops::Deref;
 
 use super::{Expiry, Txn, View};
 use crate::base::budget::{ALLOCATION_BYTES, Budget, spare_bytes};
@@ -9,8 +10,10 @@ use crate::base::canary::{Canary, is_injected};
 use crate::base::compression::Frame;
 use crate::base::cost::expansion_work;
 use crate::base::error::{ReplyError, Result};
+use crate::base::key_hash::slot_of;
 use crate::base::reply::Reply;
 use crate::base::stamp::{NEVER, UnixMillis};
+use crate::base::xxh3::xxh3_128;
 use crate::keyspace::Location;
 use crate::level_1;
 use crate::state::departures::next_lock_waiter;
@@ -19,33 +22,74 @@ use crate::types::value::{KeyRole, RecordRef, Value, ValueRef};
 /// The per-key overhead of a write, in bytes: the slot entry and the undo record.
 const KEY_BYTES: usize = 192;
 
+/// The bytes of a stored string.
+#[derive(Clone, Debug)]
+pub enum Text<'a> {
+    /// The string is stored as it is.
+    Stored(&'a [u8]),
+    /// The string is stored compressed.
+    Expanded(Rc<Vec<u8>>),
+}
+
+impl Default for Text<'_> {
+    fn default() -> Self {
+        Self::Stored(&[])
+    }
+}
+
+impl Deref for Text<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Stored(bytes) => bytes,
+            Self::Expanded(bytes) => bytes,
+        }
+    }
+}
+
 impl<'a> View<'a> {
-    /// Returns the string at `key`. A compressed one is expanded into a copy.
+    /// Returns the string at `key`.
     ///
     /// # Errors
     /// The key holds another type (WRONGTYPE), or see [`Self::string_of`].
     #[inline]
-    pub fn string(&self, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>> {
-        self.value(key).map(|value| self.string_of(value)).transpose()
+    pub fn string(&self, key: &[u8]) -> Result<Option<Text<'a>>> {
+        self.value(key).map(|value| self.string_of(key, value)).transpose()
     }
 
-    /// Returns the string that `value` holds.
+    /// Returns the string in `value`, which is stored at `key`.
     ///
     /// # Errors
     /// It has another type (WRONGTYPE) or a damaged frame, or the budget is exceeded.
     #[inline]
-    pub(crate) fn string_of(&self, value: ValueRef<'a>) -> Result<Cow<'a, [u8]>> {
+    pub(crate) fn string_of(&self, key: &[u8], value: ValueRef<'a>) -> Result<Text<'a>> {
         match value.as_string() {
-            Some(bytes) => Ok(Cow::Borrowed(bytes)),
-            None => self.expand(value.as_frame().ok_or(ReplyError::WRONG_TYPE)?).map(Cow::Owned),
+            Some(bytes) => Ok(Text::Stored(bytes)),
+            None => self.expand(key, value.as_frame().ok_or(ReplyError::WRONG_TYPE)?),
         }
     }
 
     #[inline(never)]
-    fn expand(&self, frame: Frame<'_>) -> Result<Vec<u8>> {
-        self.budget().reserve(frame.length() + ALLOCATION_BYTES)?;
-        self.work().expand(frame.length());
-        frame.expand().ok_or(ReplyError::DAMAGED_VALUE)
+    fn expand(&self, key: &[u8], frame: Frame<'_>) -> Result<Text<'a>> {
+        self.budget().reserve(frame.length() + 4 * ALLOCATION_BYTES)?;
+        let (id, last) = (self.content_id(key), &self.state.local.last_expansion);
+        let kept = last.get(id);
+        let is_free =
+            if self.may_expose_local_state() { kept.is_some() } else { last.repeats_charge(id) };
+        if !is_free {
+            self.work().expand(frame.length());
+        }
+        let text = kept.or_else(|| Some(last.keep(id, frame.expand()?)));
+        text.map(Text::Expanded).ok_or(ReplyError::DAMAGED_VALUE)
+    }
+
+    /// Returns a hash that changes with the value at `key`. A revision would not work, because all of a
+    /// script's changes share one.
+    pub(super) fn content_id(&self, key: &[u8]) -> u128 {
+        let digest = self.state.keyspace.db(self.db).slots().at(slot_of(key)).digest;
+        digest.wrapping_add(xxh3_128(key))
     }
 
     /// Returns the string at `key` as a reply, or nil. A compressed one is expanded only when the reply is
@@ -207,11 +251,11 @@ impl Txn<'_> {
     ) -> Result<usize> {
         let (view, end) = (self.view(), offset + bytes.len());
         let RecordRef { value, expires_at, role, .. } = view.state.keyspace.item(location).record;
-        let mut text = view.string_of(value)?.into_owned();
-        let length = text.len().max(end);
+        let old = view.string_of(key, value)?;
+        let length = old.len().max(end);
         view.budget().reserve(KEY_BYTES + key.len() + length)?;
-        text.reserve_exact(length - text.len());
-        text.resize(length, 0);
+        let mut text = alloc::vec![0; length];
+        text[..old.len()].copy_from_slice(&old);
         text[offset..end].copy_from_slice(bytes);
         self.state.set(self.db, key, Value::Exact(text.into()), expires_at);
         role.into_iter().for_each(|role| self.state.add_role(location, role));

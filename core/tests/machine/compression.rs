@@ -163,8 +163,7 @@ fn damaged_frame_is_never_stored() {
     let frame = compress(&text('a'), LEVEL).expect("text shrinks");
     let damaged = &frame[..frame.len() - 1];
     let mut world = World::new();
-    let request =
-        compress_request(&batch(0, &[args("SET k @a")]), &mut |_, _| Some(damaged.to_vec()));
+    let request = compress_request(&batch(0, &[args("SET k @a")]), |_, _| Some(damaged.to_vec()));
     assert!(
         apply(&mut world, &request.expect("it has a frame"))
             .starts_with("-ERR the request was damaged")
@@ -191,4 +190,23 @@ fn damaged_frame_is_never_stored() {
         assert_eq!(world.run(0, &[split_args("LOAD BEGIN"), load]).replies()[1], outcomes);
     }
     assert_eq!((compressed_keys(&world), &*world.read("STRLEN k")), (1, ":2000"));
+}
+
+#[test]
+fn repeated_partial_reads_are_charged_once_and_alike_on_all_replicas() {
+    let mut warm = World::new();
+    let large = [split_args("SET k"), vec![text('a').repeat(500)]].concat();
+    apply(&mut warm, &compressed(&batch(0, &[large]), LEVEL));
+    let mut cold = warm.restored(1 << 16);
+    assert_eq!(warm.read("GETRANGE k 0 1"), "a0");
+    let work = |world: &mut World, reads: usize| {
+        let before = world.machine.work_instructions();
+        assert_eq!(world.script(&format!("SET n 1; {}", "GETRANGE k 0 1;".repeat(reads))), "a0");
+        world.machine.work_instructions() - before
+    };
+    let [one, many] = [1, 100].map(|reads| (work(&mut warm, reads), work(&mut cold, reads)));
+    assert!(one.0 == one.1 && many.0 == many.1 && many.0 < 2 * one.0, "{one:?} {many:?}");
+
+    run(&mut warm, "SET k @b");
+    assert_eq!(warm.read("GETRANGE k 0 1"), "b0");
 }

@@ -306,8 +306,7 @@ pub fn batch_of(client: u64, db: u16, commands: &[Argv]) -> Vec<u8> {
 
 /// Returns a request as a gateway logs it that compresses at this Zstandard level.
 pub fn compressed(request: &[u8], level: i32) -> Vec<u8> {
-    compress_request(request, &mut |_, text| compress(text, level))
-        .unwrap_or_else(|| request.to_vec())
+    compress_request(request, |_, text| compress(text, level)).unwrap_or_else(|| request.to_vec())
 }
 
 /// Encodes a batch with one control request.

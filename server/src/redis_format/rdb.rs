@@ -36,6 +36,8 @@ pub(super) const SHARD: &str = "steadfast-shard";
 /// The auxiliary field that precedes a lock-like key or a queue. Its value is one byte, the role of
 /// the key.
 pub(super) const ROLE: &str = "steadfast-lock";
+/// The empty auxiliary field that precedes a string which its node has stored compressed.
+pub(super) const COMPRESSED: &str = "steadfast-compressed";
 
 /// The maximum number of key bytes quoted in an error.
 const KEY_BYTES_SHOWN: usize = 60;
@@ -84,8 +86,8 @@ pub struct RdbEntry {
     pub is_forced: bool,
     /// See [`KeyHeader::removed`].
     pub removed: Vec<u8>,
-    /// Whether a string that is not compressed is loaded as it is.
-    pub keeps_encoding: bool,
+    /// Whether a load compresses a string. `None` leaves that to the target's setting.
+    pub compresses: Option<bool>,
     /// The offset of the value in the input.
     pub offset: u64,
     /// The RDB type and the value, in an encoding of Redis 7.4.
@@ -316,6 +318,10 @@ impl<'a, R: Read> RdbReader<'a, R> {
             }
             Ok(UNFINISHED_INDEX) => self.text().map(|_| Some(RdbItem::UnfinishedIndex))?,
             Ok(OMITTED_PASSWORD) => self.text().map(|_| Some(RdbItem::OmittedPassword))?,
+            Ok(COMPRESSED) => {
+                next_key.compresses = Some(true);
+                self.skipping().string().map(|()| None)?
+            }
             Ok(ROLE) => {
                 next_key.role = self.text()?.first().copied().unwrap_or(0);
                 None

@@ -9,8 +9,8 @@ use steadfast_core::snapshot::DumpedKey;
 use steadfast_core::state::Replicated;
 
 use super::rdb::{
-    CLUSTER, DATA_LIMIT, FENCING_LEAD, FENCING_TOKEN, OMITTED_PASSWORD, ROLE, SAVE_MARKER, SHARD,
-    UNFINISHED_INDEX, opcode,
+    CLUSTER, COMPRESSED, DATA_LIMIT, FENCING_LEAD, FENCING_TOKEN, OMITTED_PASSWORD, ROLE,
+    SAVE_MARKER, SHARD, UNFINISHED_INDEX, opcode,
 };
 use super::shard::ShardSlots;
 
@@ -200,6 +200,9 @@ impl RdbWriter {
         self.select(key.db, out);
         if key.role != 0 {
             self.aux_field(ROLE, &[key.role], out);
+        }
+        if key.was_compressed {
+            self.aux_field(COMPRESSED, b"", out);
         }
         // The checksum is fastest on long input.
         let start = out.len();

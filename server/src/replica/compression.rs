@@ -76,7 +76,7 @@ impl Compressor {
         batch: &mut Vec<u8>,
         start: usize,
     ) -> usize {
-        let compressed = entry::compress_request(&batch[start..], &mut |call, text| match mode {
+        let compressed = entry::compress_request(&batch[start..], |call, text| match mode {
             _ if !may_store_string(call) => None,
             Compression::Yes => compress(text, level),
             _ => self.0[group_of(call, text)].attempt(|| compress(text, level)),

@@ -1,5 +1,6 @@
 //! A request that this shard has refused because of its slot, while it waits for its redirect.
 
+use steadfast_core::entry;
 use steadfast_core::shard::Layout;
 
 use super::Replica;
@@ -74,6 +75,9 @@ impl Replica {
             to.client.replies.borrow_mut().mark_tracked(to.ticket);
         }
         self.proposals.push(env.deadline(), to, |open| open.extend_from_slice(&encoded));
+        let requests = entry::decode_batch(&encoded).flatten();
+        let expanded: usize = requests.map(|it| it.expansion_bytes()).sum();
+        self.proposals.record_compression(expanded.saturating_sub(encoded.len()));
         env.wake();
     }
 }

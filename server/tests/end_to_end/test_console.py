@@ -668,14 +668,14 @@ def test_the_overview_shows_limits_and_what_happened_before_it_was_opened(page, 
         return node.client.execute_command("INSPECT SAMPLES HOUR")
 
     wait_until("the node takes samples", intervals)
-    for number in range(30):
+    for number in range(300):
         node.client.set(number, "v" * 500_000)
     evicted = node.client.info()["evicted_keys"]
     wait_until("the samples have all evictions", lambda: sum(row[8] for row in intervals()) >= evicted > 0)
     open_console(page, node.url)
     expect(page.locator("figure", has_text="Evictions")).to_contain_text(re.compile(r"peak [\d.]*[1-9].*−60 min"))
     expect(page.locator("figure", has_text="Write latency")).to_contain_text(re.compile(r"peak [\d.,]+ ms.*p50.*p99"))
-    expect(page.locator("#resources")).to_contain_text(re.compile(r"of 8\.0 MB.*Process memory.*Disk\d+\.\d MB of .* free"))
+    expect(page.locator("#resources")).to_contain_text(re.compile(r"of 8\.0 MB.*Compression saves [\d.]+ MB.*Process memory.*Disk\d+\.\d MB of .* free"))
     expect(page.locator(".summary").first).to_contain_text(f"127.0.0.1:{node.port}")
     assert page.locator(".topology").count() == 0
 

@@ -17,7 +17,7 @@ from harness.processes import Processes, answers, free_port, wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.disks, pytest.mark.timeout(300)]
 
-FLAGS = ["--memory-limit", "256mb", "--maxmemory-policy", "allkeys-lru"]
+FLAGS = ["--memory-limit", "256mb", "--compression", "no", "--maxmemory-policy", "allkeys-lru"]
 PAGE = "p" * 200_000
 
 

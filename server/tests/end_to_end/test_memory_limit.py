@@ -4,6 +4,7 @@ knows its limit."""
 import collections
 import concurrent.futures
 import contextlib
+import os
 import random
 import threading
 import time
@@ -78,6 +79,8 @@ class Writer:
                 pipeline.hset(f"hash:{key}", mapping={f"field{number}": value for number in range(rng.randrange(1, 30))})
             elif kind == 1:
                 pipeline.set(f"expiring:{key}", value, px=rng.randrange(1, 60_000))
+            elif kind < 5:
+                pipeline.set(key, value.hex())  # shrinks to half
             else:
                 pipeline.set(key, value)
         try:
@@ -163,7 +166,7 @@ def full_node(start_limited_nodes, request):
     for first in range(0, 170_000, 500):
         pipeline = client.pipeline(transaction=False)
         for number in range(first, first + 500):
-            pipeline.set(f"cache:{number}", b"x" * 1000)
+            pipeline.set(f"cache:{number}", os.urandom(1000))
         pipeline.execute()
     yield node
     assert node.cgroup.oom_kills() == 0
@@ -209,7 +212,7 @@ def test_full_node_survives_a_shift_to_larger_values(full_node, size):
     restart(full_node)  # a snapshot is loaded in hash order, so keys of the same age are scattered in memory
     client = connect(full_node)
     for first in range(0, 200_000_000 // size, 20):
-        client.mset({f"page:{number}": b"p" * size for number in range(first, first + 20)})
+        client.mset({f"page:{number}": os.urandom(size) for number in range(first, first + 20)})
         client.mget(f"cache:{number % 170_000}" for number in range(8 * first, 8 * first + 160, 8))  # keeps some old values
 
 
@@ -217,7 +220,34 @@ def test_full_node_survives_a_shift_to_larger_values(full_node, size):
 def test_node_without_persistence_survives_a_shift_to_large_values(full_node):
     client = connect(full_node)
     for number in range(300):
-        client.set(f"page:{number}", b"p" * (1 << 20))
+        client.set(f"page:{number}", os.urandom(1 << 20))
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("size", [4000, 1 << 20])
+def test_full_node_survives_the_expansion_of_its_strings(start_limited_nodes, size):
+    """The values count for a sixteenth of their length, so the node holds ten times its memory."""
+    [node] = start_limited_nodes(1, "--compression", "yes")
+    client, value, keys = connect(node), b"x" * size, []
+
+    def run(command, keys):
+        for first in range(0, len(keys), 100):
+            pipeline = client.pipeline(transaction=False)
+            for key in keys[first : first + 100]:
+                pipeline.execute_command(*command(key))
+            pipeline.execute()
+
+    while client.info("stats")["evicted_keys"] == 0:
+        keys += (batch := [f"page:{len(keys) + number}" for number in range((16 << 20) // size)])
+        run(lambda key: ("SET", key, value, "EX", 3600), batch)
+    assert client.info("memory")["compression_saved_memory"] > 2 * 10**9
+    newest = keys[-((30 << 20) // size) :]
+    assert set(client.mget(newest)) <= {value, None}
+    client.save()
+    restart(node)
+    run(lambda key: ("APPEND", key, "y"), keys[-((400 << 20) // size) :])
+    assert client.get(keys[-1]) in (value + b"y", b"y") and node.cgroup.oom_kills() == 0
+    node.assert_running()
 
 
 def test_full_node_survives_a_script_that_deletes_by_pattern(full_node):

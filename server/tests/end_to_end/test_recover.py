@@ -1,5 +1,6 @@
 """`steadfast recover` on a full cache, within the memory limit of the node that wrote it."""
 
+import os
 import subprocess
 
 import pytest
@@ -13,7 +14,7 @@ pytestmark = [pytest.mark.full, pytest.mark.memory]
 LIMIT_BYTES = 256 << 20
 FLAGS = ["--memory-limit", LIMIT_BYTES, "--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru"]
 # About 400 MB: more than twice what the cache holds, so that the directory has full snapshots and a long log with evictions.
-BATCHES, WRITES_PER_BATCH, VALUE = 400, 250, b"x" * 4000
+BATCHES, WRITES_PER_BATCH, VALUE = 400, 250, os.urandom(2000).hex().encode()
 
 
 @pytest.mark.timeout(600)

@@ -69,7 +69,7 @@ fn rewrite(
 /// if there is no frame. `encoded` is one request that has no other wrapper than that of `ONCE`.
 pub fn compress_request(
     encoded: &[u8],
-    compress: &mut dyn FnMut(&Call<'_>, &[u8]) -> Option<Vec<u8>>,
+    mut compress: impl FnMut(&Call<'_>, &[u8]) -> Option<Vec<u8>>,
 ) -> Option<Vec<u8>> {
     let request = EntryReader { rest: encoded }.request().ok()?;
     let is_candidate = |position: usize, bytes: &[u8]| {
@@ -199,7 +199,7 @@ mod tests {
     use crate::stamp::UnixMillis;
 
     fn compressed(plain: &[u8]) -> Option<Vec<u8>> {
-        compress_request(plain, &mut |_, text| compress(text, LEVEL))
+        compress_request(plain, |_, text| compress(text, LEVEL))
     }
 
     fn decoded(encoded: &[u8]) -> Request<'_> {
@@ -225,7 +225,7 @@ mod tests {
         for plain in [command(&argv.each_ref().map(Vec::as_slice)), transaction] {
             let mut named = Vec::new();
             push_named(&mut named, b"name", |it| {
-                it.extend(compressed(&plain).expect("it shrinks"))
+                it.extend(compressed(&plain).expect("it shrinks"));
             });
             raise_latest(&mut named, UnixMillis(5)).expect("the request is valid");
             let (logged, sent) = (decoded(&named), decoded(&plain));

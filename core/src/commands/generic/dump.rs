@@ -47,9 +47,11 @@ pub(in crate::commands) const FAMILY: CommandFamily<Handler> = CommandFamily {
 const DUMP_WORK_PER_BYTE: usize = 8;
 
 fn dump<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
-    let Some(value) = view.value(args.bytes()?) else { return Ok(Reply::Nil) };
-    let expanded = value.as_frame().map(|_| view.string_of(value)).transpose()?;
-    let expanded = expanded.map(|text| Value::Exact(text.into()));
+    let key = args.bytes()?;
+    let Some(value) = view.value(key) else { return Ok(Reply::Nil) };
+    let expanded = value.as_frame().map(|_| view.string_of(key, value)).transpose()?;
+    view.budget().reserve(expanded.as_deref().map_or(0, <[u8]>::len))?;
+    let expanded = expanded.map(|text| Value::string(&text));
     let value = expanded.as_ref().map_or(value, ValueRef::External);
     view.work().visit(value.content().tree_size().0);
     if let Content::Entries { second_tree: Some(metadata), .. } = value.content() {

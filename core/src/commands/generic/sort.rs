@@ -18,7 +18,7 @@ use crate::spec::args::Args;
 use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, Keys, categories, flags, sort_target,
 };
-use crate::txn::{Handler, Txn, View};
+use crate::txn::{Handler, Text, Txn, View};
 use crate::types::value::CollectionRef;
 use crate::types::{Hash, List, ListEnd};
 
@@ -369,7 +369,18 @@ fn look_up<'a>(view: &View<'a>, pattern: &[u8], element: &Cow<'a, [u8]>) -> Opti
     let key = [prefix, element, postfix].concat();
     match field {
         Some(field) => view.get::<Hash>(&key).ok()??.get(field).map(Cow::Borrowed),
-        None => view.string(&key).ok()?,
+        None => match view.budget().temporarily(|| view.string(&key)) {
+            Ok(Some(Text::Stored(bytes))) => Some(Cow::Borrowed(bytes)),
+            Ok(Some(Text::Expanded(text))) => {
+                view.work().add_bytes(text.len());
+                view.budget().try_reserve_copy(&text).then(|| Cow::Owned(text.to_vec()))
+            }
+            Err(error) if error == ReplyError::DAMAGED_VALUE => {
+                view.budget().fail_with("ERR a compressed value that SORT needs is damaged; the command was not applied");
+                None
+            }
+            _ => None,
+        },
     }
 }
 

@@ -103,7 +103,7 @@ impl<'a> Condition<'a> {
             }
             digest.as_bytes().eq_ignore_ascii_case(self.operand)
         } else {
-            value == self.operand
+            *value == *self.operand
         };
         Ok(is_equal == self.equal)
     }

@@ -46,7 +46,7 @@ fn bsetnx(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Blocking> {
         .map(|at| UnixMillis(at as u64))
         .ok_or(ReplyError::from_static("ERR invalid expire time in 'bsetnx' command"))?;
     let until = deadline(tx, args.bytes()?)?;
-    match tx.view().string(key)?.map(|holder| holder == value) {
+    match tx.view().string(key)?.map(|holder| *holder == *value) {
         Some(true) => {} // a retry, after the reply was lost
         Some(false) => return Ok(Blocking::wait(until)),
         None if tx.has_earlier_lock_waiter(key) => {

@@ -6,7 +6,6 @@ pub(super) mod fence;
 pub(super) mod increx;
 pub(super) mod throttle;
 
-use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -23,7 +22,7 @@ use crate::spec::{
     Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags, wrong_arity,
 };
 use crate::state::notify::EventClass;
-use crate::txn::{Expiry, Handler, Txn, View};
+use crate::txn::{Expiry, Handler, Text, Txn, View};
 use crate::types::lcs::{LcsTable, table_bytes};
 use crate::types::value::STRING_BYTES_MAX;
 
@@ -352,7 +351,7 @@ fn getex(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
         expiry_arg.parse_next(&mut args, "PERSIST")?;
     }
     let Some(old) = tx.view().string(key)? else { return Ok(Reply::Nil) };
-    let old = tx.view().budget().to_owned_reply(Reply::Bulk(old));
+    let old = tx.view().budget().to_owned_reply(Reply::bulk(&old));
     match expiry_arg.expiry(tx.now_with_offset(), "getex", Expiry::Clear, Expiry::Keep)? {
         Expiry::At(at) => drop(tx.set_expiry(key, Some(at))),
         Expiry::Clear if tx.view().key_info(key).is_some_and(|info| info.expires_at.is_some()) => {
@@ -374,8 +373,8 @@ fn getrange<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let index = |at: i64| usize::try_from(at).unwrap_or(usize::MAX);
     let range = index(from_end(start))..index(from_end(end).min(length - 1) + 1);
     Ok(match value {
-        Cow::Borrowed(value) => Reply::bulk(value.get(range).unwrap_or_default()),
-        Cow::Owned(value) => {
+        Text::Stored(value) => Reply::bulk(value.get(range).unwrap_or_default()),
+        Text::Expanded(value) => {
             view.budget().to_owned_reply(Reply::bulk(value.get(range).unwrap_or_default()))
         }
     })
@@ -415,11 +414,12 @@ fn incrbyfloat(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
 
 fn lcs<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
     let (one, other) = (args.bytes()?, args.bytes()?);
-    let values = [one, other].map(|key| view.value(key));
-    if values.iter().flatten().any(|value| value.string_length().is_none()) {
+    let values = [one, other].map(|key| Some((key, view.value(key)?)));
+    if values.iter().flatten().any(|(_, value)| value.string_length().is_none()) {
         return Err(ReplyError::from_static("ERR The specified keys must contain string values"));
     }
-    let [one, other] = values.map(|value| value.map(|it| view.string_of(it)).transpose());
+    let [one, other] =
+        values.map(|value| value.map(|(key, it)| view.string_of(key, it)).transpose());
     let (one, other) = (&one?.unwrap_or_default(), &other?.unwrap_or_default());
     let (mut len_only, mut with_indexes, mut with_lengths, mut min_match_len) =
         (false, false, false, 0);
@@ -635,7 +635,7 @@ fn strlen<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 /// Returns the string at `key` as an owned reply, or nil if the key does not exist.
 fn old_value(tx: &Txn<'_>, key: &[u8]) -> Result<Reply<'static>> {
     let view = tx.view();
-    Ok(view.string(key)?.map_or(Reply::Nil, |old| view.budget().to_owned_reply(Reply::Bulk(old))))
+    Ok(view.string(key)?.map_or(Reply::Nil, |old| view.budget().to_owned_reply(Reply::bulk(&old))))
 }
 
 pub(super) fn set_value(tx: &mut Txn<'_>, key: &[u8], value: &[u8], expiry: Expiry) {

@@ -34,7 +34,7 @@ fn visit_refills(key: KeyId, value: &Value, visit: &mut dyn FnMut(ElementId)) {
     match value {
         Value::Hash(hash) => hash.iter().for_each(|(field, it)| visit(field, parse_double(it))),
         Value::Zset(zset) => {
-            zset.as_ref().iter_from(0).for_each(|(name, it)| visit(name, Some(it)))
+            zset.as_ref().iter_from(0).for_each(|(name, it)| visit(name, Some(it)));
         }
         _ => visit(&[], value.as_string().and_then(parse_double)),
     }

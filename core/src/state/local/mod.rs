@@ -2,6 +2,7 @@
 //! This data differs between replicas, so it must never affect the replicated state or the result
 //! of a script that all replicas run.
 
+mod last_expansion;
 pub(super) mod lazy_free;
 pub(crate) mod lru;
 pub(crate) mod observed_messages;
@@ -11,6 +12,7 @@ pub(crate) mod writes;
 
 use core::cell::{Cell, RefCell};
 
+use last_expansion::LastExpansion;
 use lazy_free::LazyFree;
 use lru::Lru;
 use observed_messages::ObservedMessages;
@@ -40,6 +42,7 @@ pub(crate) struct LocalState {
     pub(crate) script_report: ScriptReport,
     /// Recent results of PFCOUNT.
     pub(crate) estimates: EstimateCache,
+    pub(crate) last_expansion: LastExpansion,
     pub(crate) lazy_free: LazyFree,
     pub(crate) evicted_names: EvictedNames,
     /// The groups from which this node, as the leader, has last chosen victims.

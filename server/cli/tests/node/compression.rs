@@ -72,16 +72,27 @@ fn backup_of_a_full_cache_fits_an_equal_node() {
     let file = source.backup();
     let expanded = source.number("used_memory") + source.number("compression_saved_memory");
     assert!(fs::metadata(&file).expect("the backup exists").len() < expanded as u64 / 3);
-    // A new node gets its policy from the backup.
-    for flags in [&CACHE[..], &[]] {
+    let off = [&CACHE[..], &["--compression", "no"]].concat();
+    for flags in [&CACHE[..], &[], &off] {
         let target = Site::new(flags);
-        tool(&target.node, "restore", &file, 0);
+        target.run("SET 0 own");
+        tool(&target.node, "restore --empty-first", &file, 0);
         assert!(contents(&target) == keys);
+        assert!(target.number("compressed_keys") >= source.number("compressed_keys"));
     }
-    let off = Site::new(&[&CACHE[..], &["--compression", "no"]].concat());
-    off.run("SET 0 own");
-    let text = tool(&off.node, "restore --empty-first", &file, 3);
-    assert!(text.contains("left out") && off.number("compressed_keys") == 0, "{text}");
+}
+
+#[test]
+fn load_compresses_other_strings_only_for_a_cache() {
+    let source = Site::new(&[]);
+    write(&source, 0..100);
+    let (file, off) = (source.backup(), [&CACHE[..], &["--compression", "no"]].concat());
+    for (flags, expected) in [(&CACHE[..], 100), (&[], 0), (&off, 0)] {
+        let target = Site::new(flags);
+        target.run("SET 0 own");
+        tool(&target.node, "restore --empty-first", &file, 0);
+        assert_eq!((contents(&target).len(), target.number("compressed_keys")), (100, expected));
+    }
 }
 
 #[test]
@@ -99,6 +110,7 @@ fn undo_and_export_follow_a_full_cache() {
     };
     let history = run(&["history", "key", &newest]);
     assert!(history.contains(r#""3600" "{\"id\":0,"#), "{history}");
+    assert!(run(&["inspect", "log", "--no-values"]).contains("(4000 bytes)"));
     let file = site.dir.path().join("export.rdb");
     let text = run(&["export", &file.to_string_lossy(), "--to", "before-flush"]);
     assert!(

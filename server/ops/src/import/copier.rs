@@ -487,9 +487,6 @@ impl Copier {
         step: &'a ImportStep,
     ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
         Box::pin(async move {
-            if let ImportStep::Item(item) = step {
-                self.compression.observe(item); // the filter drops the settings
-            }
             let filter = self.filter.as_mut().ok_or(ImportError::Protocol)?;
             for step in filter.select(step, !self.options.skips_definitions)? {
                 self.apply_step(step).await?;
@@ -565,7 +562,6 @@ impl Copier {
     }
 
     async fn apply_item(&mut self, item: RdbItem) -> Result<(), ImportError> {
-        self.compression.observe(&item);
         match item {
             RdbItem::Key(entry) => self.send_key(&entry).await?,
             RdbItem::Unsupported { db, key, kind } => {

@@ -225,7 +225,7 @@ impl Selection for PastSelection {
         }
         let id = KeyId::new(entry.db, &entry.key);
         entry.digest = self.source.digests.get(&id).copied().unwrap_or(0);
-        entry.keeps_encoding = true; // the keys have fitted as they are
+        entry.compresses.get_or_insert(false); // the keys have fitted as they are
         entry.mode = match &self.source.later {
             LaterKeys::Undo(undo) => return self.select_for_undo(undo, entry, stats),
             // Its holder may have released it since.

@@ -179,10 +179,7 @@ impl Planner {
                 plan.found.record_unsupported(*db, key, kind);
             }
             RdbItem::Library(code) => plan.definitions.libraries.push(code.clone()),
-            RdbItem::Setting(text) => {
-                plan.settings.extend(split_setting(text));
-                self.compression.observe(item);
-            }
+            RdbItem::Setting(text) => plan.settings.extend(split_setting(text)),
             RdbItem::Definition(line) => {
                 if let Some(Definition::Index(args)) = Definition::parse(line)
                     && let Some(estimator) = &mut self.estimator

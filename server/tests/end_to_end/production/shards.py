@@ -4,6 +4,7 @@ The Compose files have no shards, so the nodes and the tools run on loopback, in
 
 import contextlib
 import itertools
+import os
 import re
 import shlex
 import subprocess
@@ -130,7 +131,7 @@ class ConversionRun(_ShardedRun):
         def write():
             for batch in itertools.takewhile(lambda _: not has_ended.wait(CACHE_BATCH_SECONDS), itertools.count()):
                 for number in range(10):
-                    client.set(f"filler:{batch}:{number}", "f" * 6000)
+                    client.set(f"filler:{batch}:{number}", os.urandom(3000).hex())
 
         writing = background(write)
         try:

@@ -227,7 +227,9 @@ fn push_op_lines(
         match request {
             Some(request) => {
                 let from = OutputLine { client: Some(request.client), ..base };
-                push_request_lines(&request.body, &from, no_values, lines);
+                let expanded = request.expand();
+                let body = expanded.as_ref().map_or(request.body, |it| it.request(request).body);
+                push_request_lines(&body, &from, no_values, lines);
             }
             None => lines.push(OutputLine {
                 description: "last part of a large request".to_owned(),
