@@ -111,7 +111,7 @@ def misses(client: Client, values: Values, reads: int) -> float:
         missing = [values.store(key) for key, reply in zip(keys, replies, strict=True) if not reply]
         missed += len(missing)
         write(client, missing)
-    return missed / reads
+    return missed / max(reads, 1)
 
 
 def capacity(options: argparse.Namespace, kinds: Kinds) -> Rows:

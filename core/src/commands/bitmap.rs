@@ -17,8 +17,7 @@ use crate::spec::{
 use crate::state::notify::EventClass;
 use crate::txn::{Expiry, Handler, Txn, View};
 use crate::types::bitmap::{self, BitfieldType, Overflow};
-use crate::types::value::STRING_BYTES_MAX;
-use crate::types::value::{InlineValue, ValueRef};
+use crate::types::value::{InlineValue, STRING_BYTES_MAX, ValueRef};
 
 /// The maximum length of a string, in bits.
 const BITS_MAX: i64 = 8 * STRING_BYTES_MAX as i64;

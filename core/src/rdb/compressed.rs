@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::read::RdbDecoder;
 use super::write::{put_bytes, put_length};
-use super::{decode_string, rdb_type};
+use super::{decode_string, lzf, rdb_type};
 use crate::base::budget::Budget;
 use crate::base::compression::{Frame, LENGTHS, LEVEL, compress};
 use crate::base::cost::Work;
@@ -43,12 +43,13 @@ pub fn compress_payload(payload: &[u8]) -> Option<Vec<u8>> {
 /// Returns a payload that Redis can read for the string in `frame`, unless the frame is damaged.
 pub fn expand_payload(frame: Frame<'_>) -> Option<Vec<u8>> {
     let (text, mut out) = (frame.expand()?, Vec::from([rdb_type::STRING]));
-    let mut packed = alloc::vec![0; text.len() - 1];
-    if let Ok(length) = lzf_rust::compress(&text, &mut packed) {
+    let mut packed = Vec::with_capacity(text.len());
+    lzf::compress(&text, &mut packed);
+    if packed.len() < text.len() {
         out.push(LZF_STRING);
-        put_length(&mut out, length as u64);
+        put_length(&mut out, packed.len() as u64);
         put_length(&mut out, text.len() as u64);
-        out.extend_from_slice(&packed[..length]);
+        out.extend_from_slice(&packed);
     } else {
         put_bytes(&mut out, &text);
     }

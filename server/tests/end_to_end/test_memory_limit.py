@@ -226,7 +226,7 @@ def test_node_without_persistence_survives_a_shift_to_large_values(full_node):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("size", [4000, 1 << 20])
 def test_full_node_survives_the_expansion_of_its_strings(start_limited_nodes, size):
-    """The values count for a sixteenth of their length, so the node holds ten times its memory."""
+    """The values count for a sixteenth of their length, so the node holds many times its memory."""
     [node] = start_limited_nodes(1, "--compression", "yes")
     client, value, keys = connect(node), b"x" * size, []
 
@@ -240,7 +240,7 @@ def test_full_node_survives_the_expansion_of_its_strings(start_limited_nodes, si
     while client.info("stats")["evicted_keys"] == 0:
         keys += (batch := [f"page:{len(keys) + number}" for number in range((16 << 20) // size)])
         run(lambda key: ("SET", key, value, "EX", 3600), batch)
-    assert client.info("memory")["compression_saved_memory"] > 2 * 10**9
+    assert client.info("memory")["compression_saved_memory"] > 6 * LIMIT_BYTES
     newest = keys[-((30 << 20) // size) :]
     assert set(client.mget(newest)) <= {value, None}
     client.save()

@@ -346,7 +346,10 @@ def test_export_of_a_directory_copied_under_load_is_consistent(node, export_to_r
 
 
 def test_export_of_a_stopped_node_has_all_its_data(node, export_to_redis):
+    connect(node).config_set("compression", "yes")
     fill(node)
+    connect(node).set("rows", ",".join(f"row {number * 7919}" for number in range(20_000)))
+    assert connect(node).info("memory")["compressed_keys"] > 2
     with writers(node) as load:
         load.wait_for_progress(4)
     terminate(node)

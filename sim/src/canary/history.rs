@@ -43,10 +43,9 @@ pub(super) const RESTORE_DROPS_EXPIRY: CanarySpec = CanarySpec::new(
     "restore-drops-expiry",
     InjectedBug::Product(Canary::RestoreDropsExpiry),
     "the keys of a backup are restored without their expiry times",
-    &["backup"],
+    &["backup", "undo"],
 )
-.found_in("full-restore", 10)
-.alone();
+.found_in("full-restore", 10);
 /// An undo loses acknowledged writes.
 pub(super) const UNDO_OVERWRITES: CanarySpec = CanarySpec::new(
     "undo-overwrites",

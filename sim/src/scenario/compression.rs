@@ -9,9 +9,13 @@ pub const NAME: &str = "compression";
 /// From this seed on, a quarter of the runs of every scenario compress.
 const FIRST_SEED: u64 = 10_000;
 
-/// Returns whether a run has `compression yes`. Any other run compresses only in a full cache.
-pub fn is_always_on(header: &PlanHeader) -> bool {
-    header.scenario == NAME || header.seed >= FIRST_SEED && header.seed.is_multiple_of(4)
+/// Returns the setting `compression` of a run, or `None` for the default.
+pub fn setting(header: &PlanHeader) -> Option<&'static str> {
+    if header.scenario == NAME || header.seed >= FIRST_SEED && header.seed.is_multiple_of(4) {
+        return Some("yes");
+    }
+    // Its values shrink so much that a load which compresses never meets a full cache.
+    (header.scenario == "full-restore" && header.seed % 8 != 7).then_some("no")
 }
 
 pub(super) fn plan(seed: u64) -> Plan {

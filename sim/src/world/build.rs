@@ -42,7 +42,9 @@ use crate::ports::net::{
     TurmoilNet,
 };
 use crate::ports::pause::Pausable;
-use crate::scenario::{BUSY, FORGOTTEN_FLAGS, NO_OPS, SWARM, empty_disks, interrupted_formation};
+use crate::scenario::{
+    BUSY, FORGOTTEN_FLAGS, NO_OPS, SWARM, compression, empty_disks, interrupted_formation,
+};
 use crate::trace::{Actor, EventKind, SharedTrace, TracedMessage, record_event};
 use crate::workload::cache::COUNTED_KEYS;
 use crate::workload::controller::ClientController;
@@ -331,9 +333,7 @@ fn replicated_settings(header: &PlanHeader) -> BTreeMap<&'static str, String> {
     if header.mix.kinds.contains(&WorkloadKind::Settings) {
         shared.extend([("databases", "1024".to_owned()), (CHANGING_SETTING, "1".to_owned())]);
     }
-    if crate::scenario::compression::is_always_on(header) {
-        shared.insert("compression", "yes".to_owned());
-    }
+    shared.extend(compression::setting(header).map(|it| ("compression", it.to_owned())));
     if !header.shards.is_empty() {
         shared.insert("script-instructions-max", "1000000".to_owned()); // for runaway scripts
     }

@@ -244,7 +244,8 @@ pub(super) fn conclude(
     if unmerged > 0 {
         let advice = "To merge a key anyway, repeat `steadfast undo` with the same options and \
                       --merge PATTERN. A key that was only counted then gets the sum, again \
-                      in each run with --accept-gap. Otherwise fields keep their later values. \
+                      in each run with --accept-gap, so do not merge a counter that your \
+                      application has refilled. Otherwise fields keep their later values. \
                       Different types, numbers without a valid sum and streams with overlapping \
                       IDs cannot be merged";
         sentences.push(advice.to_owned());
