@@ -110,7 +110,6 @@ fn undo_and_export_follow_a_full_cache() {
     };
     let history = run(&["history", "key", &newest]);
     assert!(history.contains(r#""3600" "{\"id\":0,"#), "{history}");
-    assert!(run(&["inspect", "log", "--no-values"]).contains("(4000 bytes)"));
     let file = site.dir.path().join("export.rdb");
     let text = run(&["export", &file.to_string_lossy(), "--to", "before-flush"]);
     assert!(
@@ -134,4 +133,15 @@ fn nothing_is_compressed_before_the_upgrade_is_finalized() {
     site.run("FLUSHALL");
     tool(&site.node, "restore --other-cluster --to before-flush --dir", source.dir.path(), 0);
     assert_eq!((contents(&site).len(), site.number("compressed_keys")), (20, 0));
+}
+
+#[test]
+fn inspect_shows_the_arguments_that_the_client_has_sent() {
+    let site = Site::new(&["--compression", "yes"]);
+    write(&site, 0..1);
+    let Site { node, dir } = site;
+    drop(node);
+    let output = steadfast(&["inspect", "log", "--no-values"]).arg(dir.path()).output();
+    let text = String::from_utf8(output.expect("it runs").stdout).expect("it is text");
+    assert!(text.contains("(4000 bytes)"), "{text}");
 }
