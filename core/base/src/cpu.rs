@@ -8,3 +8,9 @@ use multiversion::multiversion;
 pub fn with_population_count<F: FnOnce()>(work: F) {
     work();
 }
+
+/// Like [`with_population_count`], but loops over bytes and integers also use 256-bit vectors.
+#[multiversion(targets("x86_64+avx2+popcnt", "x86_64+popcnt"))]
+pub fn with_wide_vectors<T, F: FnOnce() -> T>(work: F) -> T {
+    work()
+}

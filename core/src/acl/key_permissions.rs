@@ -1,6 +1,7 @@
 //! The keys that a user may access, for commands that find their keys in an index rather than in
 //! their arguments.
 
+use alloc::rc::Rc;
 use alloc::vec::Vec;
 
 use super::selector::Selector;
@@ -26,7 +27,7 @@ impl<'a> KeyPermissions<'a> {
         user: Option<&'a User>,
         request: &AclRequest<'_>,
         access: KeyAccess,
-        prefixes: &[Vec<u8>],
+        prefixes: &[Rc<[u8]>],
         meter: &Meter<'_>,
     ) -> Result<Option<Self>> {
         let selectors = user.into_iter().flat_map(User::all_selectors);

@@ -16,7 +16,7 @@ use crate::spec::{
 };
 use crate::state::notify::EventClass;
 use crate::txn::{Expiry, Handler, Txn, View};
-use crate::types::bitmap::{self, BitfieldType, Overflow};
+use crate::types::bitmap::{self, BitOperation, BitfieldType, Overflow};
 use crate::types::value::{InlineValue, STRING_BYTES_MAX, ValueRef};
 
 /// The maximum length of a string, in bits.
@@ -311,14 +311,14 @@ fn bitfield_ro<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
 }
 
 fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
-    let (combine, is_not): (fn(u8, u8) -> u8, bool) = if args.consume("AND") {
-        (|one, other| one & other, false)
+    let (operation, is_not) = if args.consume("AND") {
+        (BitOperation::And, false)
     } else if args.consume("OR") {
-        (|one, other| one | other, false)
+        (BitOperation::Or, false)
     } else if args.consume("XOR") {
-        (|one, other| one ^ other, false)
+        (BitOperation::Xor, false)
     } else if args.consume("NOT") {
-        (|one, _| !one, true)
+        (BitOperation::Xor, true)
     } else {
         return Err(ReplyError::SYNTAX);
     };
@@ -339,21 +339,14 @@ fn bitop(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     check_repeated_keys(&view, keys, STRING_WORK_PER_BYTE)?;
     view.work().add_bytes(length + lengths().sum::<usize>());
     view.budget().reserve(length)?;
-    let mut result = alloc::vec![0; length];
-    for (position, ((value, _), key)) in values.iter().zip(keys).enumerate() {
-        let value = view.budget().temporarily(|| view.string_of(key, *value))?;
-        if position == 0 {
-            result[..value.len()].copy_from_slice(&value);
-        } else {
-            result.iter_mut().zip(&*value).for_each(|(byte, other)| *byte = combine(*byte, *other));
-        }
+    let is_and = operation == BitOperation::And;
+    let mut result = alloc::vec![if is_and || is_not { 0xFF } else { 0 }; length];
+    for ((value, _), key) in values.iter().zip(keys) {
+        operation.apply(&mut result, &view.budget().temporarily(|| view.string_of(key, *value))?);
     }
-    if is_not {
-        result.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
+    if is_and {
+        result[shortest..].fill(0); // shorter values are padded with zeros
     }
-    // Shorter values are treated as zero-padded. Applying the padding once has the same effect as
-    // applying it for each value.
-    result[shortest..].iter_mut().for_each(|byte| *byte = combine(*byte, 0));
     if result.is_empty() {
         tx.delete(destination);
     } else {

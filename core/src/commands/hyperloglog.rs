@@ -237,12 +237,15 @@ fn pfmerge(tx: &mut Txn<'_>, mut args: Args<'_>) -> Result<Reply<'static>> {
     let is_dense = merge_keys(&tx.view(), keys, &mut registers)?;
     let mut bytes = get_hll(&tx.view(), key)?
         .map_or_else(|| Ok(sketch::empty()), |old| copy_for_update(tx, &old))?;
+    let used = registers.iter().enumerate().filter(|(_, value)| **value > 0);
     if is_dense {
-        sketch::make_dense(&mut bytes)?;
-    }
-    for (index, value) in registers.iter().enumerate().filter(|(_, value)| **value > 0) {
-        charge_update(tx, &bytes);
-        sketch::raise(&mut bytes, index, *value, tx.settings().hll_sparse_bytes_max())?;
+        tx.view().work().add_bytes(STRING_WORK_PER_BYTE * used.count());
+        sketch::set_dense(&mut bytes, &registers); // the destination is one of the inputs
+    } else {
+        for (index, value) in used {
+            charge_update(tx, &bytes);
+            sketch::raise(&mut bytes, index, *value, tx.settings().hll_sparse_bytes_max())?;
+        }
     }
     sketch::mark_stale(&mut bytes);
     store_hll(tx, key, &bytes);

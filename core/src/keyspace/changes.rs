@@ -289,7 +289,7 @@ impl Keyspace {
     /// Moves all databases out, so that they can be freed incrementally.
     pub(crate) fn take_databases(&mut self) -> impl Iterator<Item = Database> {
         self.usage = MemoryUsage::default();
-        self.databases.iter_mut().map(core::mem::take)
+        self.databases.take_all()
     }
 
     /// Sets the key of the hash function, and rehashes all existing keys.

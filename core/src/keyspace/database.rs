@@ -192,11 +192,13 @@ impl Database {
     fn recount(&mut self, location: Location, old: Stratum, new: Stratum) {
         if old == Stratum::NONE {
             self.keys += 1;
+            self.slots.set_occupied(location.slot, true);
         } else {
             self.counts.count(location.slot, old, false);
         }
         if new == Stratum::NONE {
             self.keys -= 1;
+            self.slots.set_occupied(location.slot, self.slots.at(location.slot).len() > 1);
         } else {
             self.counts.count(location.slot, new, true);
             self.slots.at_mut(location.slot).set_stratum(location.position, new);

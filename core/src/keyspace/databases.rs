@@ -2,7 +2,8 @@
 //! modifies it.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
 use super::Database;
@@ -29,15 +30,59 @@ pub(crate) struct Databases {
     sparse: BTreeMap<usize, Database>,
     /// Returned for reads of an unallocated database.
     empty: Database,
+    /// The sparse database that was last accessed mutably. `closed` covers all other sparse ones.
+    open: Option<usize>,
+    closed: Summary,
+}
+
+/// What each log entry needs to know about some databases, so that it does not visit them.
+#[derive(Debug, Default)]
+struct Summary {
+    keys: usize,
+    /// The earliest deadline and the number of each database that has one.
+    deadlines: BTreeSet<(u64, usize)>,
 }
 
 impl Databases {
+    /// Returns the number of keys in all databases.
+    pub(super) fn key_count(&self) -> usize {
+        self.closed.keys + self.not_closed().map(|(_, it)| it.keys).sum::<usize>()
+    }
+
+    /// Returns the earliest deadline of any key or hash field.
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
+        let closed = self.closed.deadlines.first().map(|(at, _)| *at);
+        self.not_closed().filter_map(|(_, it)| it.deadlines.earliest()).chain(closed).min()
+    }
+
+    /// Returns the databases in which a key or a hash field has expired at `now`, in order.
+    #[inline]
+    pub(crate) fn due(&self, now: u64) -> Vec<usize> {
+        let is_due = |it: &Database| it.deadlines.earliest().is_some_and(|at| at <= now);
+        let closed = self.closed.deadlines.iter().take_while(|(at, _)| *at <= now);
+        let others = self.not_closed().filter(|(_, it)| is_due(it)).map(|(db, _)| db);
+        let mut due: Vec<usize> = others.chain(closed.map(|(_, db)| *db)).collect();
+        due.sort_unstable();
+        due
+    }
+
+    fn not_closed(&self) -> impl Iterator<Item = (usize, &Database)> {
+        self.direct.iter().enumerate().chain(self.open.map(|db| (db, self.sparse(db))))
+    }
+
+    /// Moves all databases out.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Database> {
+        self.closed = Summary::default();
+        self.iter_mut().map(core::mem::take)
+    }
+
     /// Iterates over the allocated databases, in numerical order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Database> {
         self.direct.iter().chain(self.sparse.values())
     }
 
-    /// Iterates mutably over the allocated databases, in numerical order.
+    /// Iterates mutably over the allocated databases, in numerical order. The caller must not add or
+    /// remove keys or deadlines.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
         self.direct.iter_mut().chain(self.sparse.values_mut())
     }
@@ -47,7 +92,7 @@ impl Databases {
         self.direct.iter().enumerate().chain(self.sparse.iter().map(|(db, it)| (*db, it)))
     }
 
-    /// Iterates mutably over the allocated databases and their numbers, in order.
+    /// Like [`Self::iter_mut`], with their numbers.
     pub(super) fn numbered_mut(&mut self) -> impl Iterator<Item = (usize, &mut Database)> {
         self.direct.iter_mut().enumerate().chain(self.sparse.iter_mut().map(|(db, it)| (*db, it)))
     }
@@ -98,7 +143,21 @@ impl Databases {
 
     #[cold]
     fn sparse_mut(&mut self, db: usize) -> &mut Database {
-        self.sparse.entry(db).or_default()
+        let Self { sparse, open, closed, .. } = self;
+        let previous = open.replace(db);
+        if previous == Some(db) {
+            return sparse.entry(db).or_default();
+        }
+        if let Some((previous, database)) = previous.map(|it| (it, &sparse[&it])) {
+            closed.keys += database.keys;
+            closed.deadlines.extend(database.deadlines.earliest().map(|at| (at, previous)));
+        }
+        let database = sparse.entry(db).or_default();
+        closed.keys -= database.keys;
+        if let Some(at) = database.deadlines.earliest() {
+            closed.deadlines.remove(&(at, db));
+        }
+        database
     }
 }
 

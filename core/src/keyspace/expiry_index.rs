@@ -59,6 +59,13 @@ impl ExpiryIndex {
         self.order.first()
     }
 
+    /// Returns the earliest deadline of a key or a hash field.
+    #[inline]
+    pub(super) fn earliest(&self) -> Option<u64> {
+        let key = self.first().map(|due| due.at);
+        key.into_iter().chain(self.first_field().map(|(at, _)| at)).min()
+    }
+
     /// Returns the earliest deadline that is not before `at`.
     pub(crate) fn first_from(&self, at: u64) -> Option<ExpiryEntry> {
         self.order.first_from(ExpiryEntry { at, ..ExpiryEntry::default() })

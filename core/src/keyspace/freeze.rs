@@ -96,7 +96,12 @@ impl Keyspace {
     }
 
     fn frozen_databases(&self) -> impl Iterator<Item = &FrozenDatabase> {
-        self.databases.iter().chain(&self.flushed).filter_map(Database::frozen)
+        self.live_frozen_databases().chain(self.flushed.iter().filter_map(Database::frozen))
+    }
+
+    /// Visits no database unless a snapshot is in progress.
+    fn live_frozen_databases(&self) -> impl Iterator<Item = &FrozenDatabase> {
+        self.databases.iter().take_while(|_| self.is_frozen).filter_map(Database::frozen)
     }
 
     /// Sets the copy budget of the snapshot in progress to `bytes`, divided equally among its
@@ -109,8 +114,8 @@ impl Keyspace {
 
     /// Bytes that the snapshot in progress may still copy.
     pub(crate) fn snapshot_copy_budget(&self) -> u64 {
-        let live = self.databases.iter().filter_map(Database::frozen);
-        live.filter_map(FrozenDatabase::copy_budget).fold(0, u64::saturating_add)
+        let budgets = self.live_frozen_databases().filter_map(FrozenDatabase::copy_budget);
+        budgets.fold(0, u64::saturating_add)
     }
 
     /// Returns whether the snapshot in progress has exceeded its copy budget.

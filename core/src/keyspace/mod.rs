@@ -35,6 +35,7 @@ pub(crate) mod tombstones;
 
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
+use core::iter::successors;
 
 pub use arena::GARBAGE_DIVISOR;
 pub(crate) use database::Database;
@@ -52,6 +53,7 @@ use prefetch::PrefetchCache;
 use slot::{EvictionData, SlotRef};
 
 use crate::base::key_hash::hash_of;
+use crate::base::prefetch::PREFETCHED_KEYS_MAX;
 use crate::types::value::ItemRef;
 
 /// The location of an item. It changes when another key of the slot is removed.
@@ -107,7 +109,7 @@ impl Keyspace {
     /// Returns the number of keys in all databases, including expired keys that have not been
     /// deleted yet.
     pub(crate) fn key_count(&self) -> usize {
-        self.databases.iter().map(Database::key_count).sum()
+        self.databases.key_count()
     }
 
     /// Estimated bytes of all keys and values.
@@ -209,6 +211,26 @@ impl Keyspace {
         (0..items.len()).map(move |position| self.read(items, Location { db, slot, position }))
     }
 
+    /// Visits the items of a database, slot by slot, and prefetches those that follow.
+    #[inline]
+    pub(crate) fn for_each_item<'a>(&'a self, db: usize, mut visit: impl FnMut(ItemRef<'a>)) {
+        const AHEAD: usize = PREFETCHED_KEYS_MAX / 2;
+        let slots = &self.databases[db].slots;
+        let occupied = successors(slots.next_occupied(0), |slot| slots.next_occupied(slot + 1));
+        let occupied = occupied.map(|slot| (slot as u16, slots.at(slot as u16)));
+        let (mut near, mut far) = (occupied.clone().skip(AHEAD), occupied.clone().skip(2 * AHEAD));
+        for (slot, items) in occupied {
+            far.next().inspect(|(_, later)| later.prefetch_addresses());
+            if let Some((_, later)) = near.next() {
+                (0..later.len().min(AHEAD)).for_each(|position| later.prefetch_position(position));
+            }
+            for position in 0..items.len() {
+                items.prefetch_position(position + AHEAD);
+                visit(self.read(items, Location { db, slot, position }));
+            }
+        }
+    }
+
     #[inline(always)]
     #[allow(clippy::inline_always)] // see `find_item`
     fn read<'a>(&self, items: SlotRef<'a>, location: Location) -> ItemRef<'a> {
@@ -240,6 +262,13 @@ impl Keyspace {
     /// are consistent.
     pub(crate) fn assert_totals(&self) {
         self.databases.iter().for_each(Database::assert_counters);
+        let keys = self.databases.iter().map(Database::key_count).sum();
+        let deadline = self.databases.iter().filter_map(|it| it.deadlines.earliest()).min();
+        assert_eq!(
+            (self.key_count(), self.databases.next_deadline()),
+            (keys, deadline),
+            "the summary covers all databases"
+        );
         let sum = |part: fn(&MemoryUsage) -> u64| {
             self.databases.iter().map(|it| part(&it.usage)).sum::<u64>()
         };

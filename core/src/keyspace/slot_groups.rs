@@ -49,6 +49,26 @@ impl Slots {
         group.get_or_insert_default().at_mut(number)
     }
 
+    /// Records whether a slot has keys.
+    pub(super) fn set_occupied(&mut self, number: u16, is_occupied: bool) {
+        let group = self.group_mut(number).expect("the slot has a key");
+        let (word, bit) =
+            (&mut group.occupied[usize::from(number) % GROUP_SLOTS / 64], number % 64);
+        *word = *word & !(1 << bit) | u64::from(is_occupied) << bit;
+    }
+
+    /// Returns the first slot from `first` on that has keys.
+    #[inline]
+    pub(crate) fn next_occupied(&self, mut first: usize) -> Option<usize> {
+        loop {
+            let group = self.groups.get(first / GROUP_SLOTS)?.as_ref();
+            match group.map_or(0, |it| it.occupied[first % GROUP_SLOTS / 64] >> (first % 64)) {
+                0 => first = (first + 1).next_multiple_of(64),
+                bits => return Some(first + bits.trailing_zeros() as usize),
+            }
+        }
+    }
+
     /// Returns the group of a slot, if it is allocated.
     pub(super) fn group_mut(&mut self, number: u16) -> Option<&mut SlotGroup> {
         self.groups.get_mut(usize::from(number) / GROUP_SLOTS)?.as_deref_mut()

@@ -86,7 +86,7 @@ impl RequestMemory {
             }
             let key = call.likely_key().unwrap_or_default();
             let may_be_indexed = spec.categories.intersects(Categories::HASH | Categories::JSON)
-                && state.indexes.iter().any(|(_, index)| index.schema().has_prefix_of(key));
+                && state.indexes.with_prefix_of(key).next().is_some();
             stored_bytes += sizes.stored_bytes(spec) * if may_be_indexed { 2 } else { 1 };
             let is_json = spec.categories.contains(Categories::JSON);
             let parsed: usize = argv.iter().filter(|_| is_json).map(|it| parsed_bytes(it)).sum();

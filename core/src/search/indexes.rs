@@ -5,8 +5,10 @@ use alloc::rc::Rc;
 use alloc::vec::Vec;
 use core::ops::Bound::Included;
 
+use super::index::backfill::Backfill;
 use super::index::{DocumentUndo, Index, IndexCleanup};
 use super::limits::{UpdateCause, UpdateLimits};
+use super::prefixes::Prefixes;
 use super::source::Source;
 use crate::base::budget::{Budget, reserved_in_advance};
 use crate::base::cost::{SEARCH, VISIT, Work};
@@ -39,6 +41,9 @@ struct Summary {
     /// The indexes that may have unused words or documents, and those that may need a center.
     with_unused: BTreeSet<Rc<[u8]>>,
     without_center: BTreeSet<Rc<[u8]>>,
+    /// The indexes that have a backfill.
+    unfinished: BTreeSet<Rc<[u8]>>,
+    prefixes: Prefixes,
 }
 
 impl Summary {
@@ -56,6 +61,11 @@ impl Summary {
         }
         if index.field_without_center().is_some() {
             self.without_center.insert(Rc::clone(name));
+        }
+        if index.backfill().is_some() {
+            self.unfinished.insert(Rc::clone(name));
+        } else {
+            self.unfinished.remove(name);
         }
         outcome
     }
@@ -75,8 +85,18 @@ impl Indexes {
     }
 
     /// Returns the total number of prefixes of all indexes.
-    pub(crate) fn prefix_count(&self) -> usize {
-        self.all.values().map(|index| index.schema().prefixes.len()).sum()
+    pub(crate) const fn prefix_count(&self) -> usize {
+        self.summary.prefixes.count()
+    }
+
+    /// Returns the indexes that have a prefix of `key`.
+    pub(crate) fn with_prefix_of(&self, key: &[u8]) -> impl Iterator<Item = &Index> {
+        self.summary.prefixes.matching(key).into_iter().map(|name| &self.all[&name])
+    }
+
+    /// Returns the indexes that have a backfill.
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = (&Rc<[u8]>, &Index)> {
+        self.summary.unfinished.iter().map(|name| (name, &self.all[name]))
     }
 
     /// Returns the estimated memory of all indexes, in bytes. It is 0 only if there is no index.
@@ -87,8 +107,7 @@ impl Indexes {
 
     /// Returns the estimated memory that all indexes use for a key of database 0, in bytes.
     pub(crate) fn bytes_of(&self, key: &[u8]) -> u64 {
-        let covering = self.all.values().filter(|index| index.schema().has_prefix_of(key));
-        covering.map(|index| index.bytes_of(key)).sum()
+        self.with_prefix_of(key).map(|index| index.bytes_of(key)).sum()
     }
 
     /// Returns the keys that an index with a `FILTER` leaves out as invalid.
@@ -99,13 +118,20 @@ impl Indexes {
 
     /// Adds or replaces an index, or removes it if `index` is `None`. Returns the previous index.
     pub(crate) fn put(&mut self, name: &[u8], index: Option<Index>) -> Option<Index> {
-        self.summary.used_bytes += index.as_ref().map_or(0, Index::used_bytes);
-        let old = match index {
-            Some(index) => self.all.insert(name.into(), index),
-            None => self.all.remove(name),
-        };
-        old.iter().for_each(Index::invalidate_readers);
-        self.summary.used_bytes -= old.as_ref().map_or(0, Index::used_bytes);
+        let (summary, old) = (&mut self.summary, self.all.remove(name));
+        if let Some(old) = &old {
+            old.invalidate_readers();
+            summary.used_bytes -= old.used_bytes();
+            summary.unfinished.remove(name);
+            summary.prefixes.remove(name, &old.schema().prefixes);
+        }
+        if let Some(index) = index {
+            let name = Rc::from(name);
+            summary.used_bytes += index.used_bytes();
+            summary.unfinished.extend(index.backfill().map(|_| Rc::clone(&name)));
+            summary.prefixes.add(&name, &index.schema().prefixes);
+            self.all.insert(name, index);
+        }
         old
     }
 
@@ -169,9 +195,9 @@ impl Indexes {
         mut change: impl FnMut(&Rc<[u8]>, &mut Index),
     ) {
         work.add_bytes(self.prefix_count() * (VISIT + key.len() / 8));
-        for (name, index) in self.all.iter_mut().filter(|(_, it)| it.schema().has_prefix_of(key)) {
+        for name in self.summary.prefixes.matching(key) {
             work.add_bytes(2 * SEARCH + name.len() + 4 * key.len());
-            self.summary.track(name, index, &mut change);
+            self.change(&name, &mut change);
         }
     }
 
@@ -224,11 +250,11 @@ impl Indexes {
         // The last key of the slot has filled the gap, and may have left the part that is indexed.
         let position = keyspace.db(INDEXED_DB).slots().at(location.slot).len();
         let last = Location { position, ..location };
-        for (name, index) in &mut self.all {
-            if index.backfill().is_some_and(|it| it.has_passed(last) && !it.has_passed(location)) {
-                let moved = keyspace.item(location).key;
-                self.summary.track(name, index, |name, index| remove(name, index, moved));
-            }
+        let has_left = |it: &Backfill| it.has_passed(last) && !it.has_passed(location);
+        let affected =
+            self.unfinished().filter(|(_, index)| index.backfill().is_some_and(has_left));
+        for name in affected.map(|(name, _)| Rc::clone(name)).collect::<Vec<_>>() {
+            self.change(&name, |name, index| remove(name, index, keyspace.item(location).key));
         }
     }
 

@@ -21,6 +21,7 @@ pub(crate) mod index;
 pub(crate) mod indexes;
 pub(crate) mod limits;
 pub(crate) mod parts;
+mod prefixes;
 mod quantizer;
 pub(crate) mod query;
 pub(crate) mod rows;

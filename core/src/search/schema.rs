@@ -3,6 +3,7 @@
 
 use alloc::borrow::Cow;
 use alloc::format;
+use alloc::rc::Rc;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -43,7 +44,7 @@ const ROW_BYTES: usize = 256;
 pub(crate) struct Schema {
     /// A hash or a JSON document.
     pub(crate) key_type: TypeName,
-    pub(crate) prefixes: Vec<Vec<u8>>,
+    pub(crate) prefixes: Vec<Rc<[u8]>>,
     /// The factor of every document's score.
     pub(crate) default_score: f64,
     /// The field of a key that replaces `default_score`.
@@ -172,7 +173,7 @@ impl Schema {
             schema.parse_option(&mut args, meter)?;
         }
         if schema.prefixes.is_empty() {
-            schema.prefixes = vec![Vec::new()];
+            schema.prefixes = vec![Rc::default()];
         }
         while args.has_more() {
             let field = schema.parse_field(&mut args, meter)?;
@@ -214,7 +215,7 @@ impl Schema {
                 self.key_type = args.choice("key type", &types)?;
             }
             b"PREFIX" => {
-                self.prefixes = args.counted()?.iter().map(|prefix| prefix.to_vec()).collect();
+                self.prefixes = args.counted()?.iter().map(|prefix| Rc::from(*prefix)).collect();
                 if self.prefixes.len() > PREFIXES_MAX {
                     return Err(invalid(&format!("there are more than {PREFIXES_MAX} prefixes")));
                 }

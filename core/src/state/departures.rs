@@ -93,14 +93,17 @@ pub(crate) fn is_waiter_reachable(state: &State, waiter: u64) -> bool {
 pub(crate) fn next_lock_waiter(state: &State, db: usize, key: &[u8], from: u64) -> Option<u64> {
     let mut waiters = state.waiters.awaiting_absence(db, key, from).peekable();
     waiters.peek()?;
-    let held = state.keyspace.live(db, key, state.stamp.time.0);
+    let held = state.keyspace.live(db, key, state.stamp.time.0).map(|(_, item)| item.record.value);
+    let candidates: &mut dyn Iterator<Item = u64> = match held.and_then(ValueRef::as_string) {
+        Some(value) => &mut state.waiters.lock_attempts((db, key), value, from),
+        None => &mut waiters,
+    };
     let has_value = |waiter: u64, holder: ValueRef<'_>| {
         let value = state.waiters.get(waiter).and_then(|waiter| waiter.lock_value());
         value.is_some_and(|value| holder.is_string(value, state.work()))
     };
-    let mut eligible = waiters.filter(|waiter| {
-        held.is_none_or(|(_, item)| has_value(*waiter, item.record.value))
-            && is_waiter_reachable(state, *waiter)
+    let mut eligible = candidates.filter(|waiter| {
+        held.is_none_or(|holder| has_value(*waiter, holder)) && is_waiter_reachable(state, *waiter)
     });
     if is_injected(Canary::NewestLockWaiterFirst) { eligible.last() } else { eligible.next() }
 }

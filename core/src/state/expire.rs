@@ -8,7 +8,6 @@ use crate::base::budget::{EDIT_BYTES, NAME_COPIES};
 use crate::base::canary::{Canary, is_injected};
 use crate::base::cost::DUE_WORK_MAX;
 use crate::base::coverage::{self, Mark};
-use crate::keyspace::Database;
 use crate::types::HashRepr;
 use crate::types::value::Value;
 
@@ -27,10 +26,8 @@ pub(crate) fn expire_due(state: &mut State, now: u64) -> (usize, usize) {
 /// Deletes up to `max` keys that have expired at `now`, and returns how many it deleted. This
 /// cannot be undone. The notifications are held until `commit`. Work counts from the mark `start`.
 fn expire_due_keys(state: &mut State, now: u64, max: usize, start: u64) -> usize {
-    let (mut expired, mut next) = (0, 0);
-    let is_due = |it: &Database| it.deadlines().first().is_some_and(|due| due.at <= now);
-    while let Some(db) = state.keyspace.databases().find_from(next, is_due) {
-        next = db + 1;
+    let mut expired = 0;
+    for db in state.keyspace.databases().due(now) {
         while expired < max
             && let Some(due) = state.keyspace.db(db).deadlines().first().filter(|due| due.at <= now)
             && state.work().is_below(start, DUE_WORK_MAX)
@@ -53,10 +50,8 @@ fn expire_due_keys(state: &mut State, now: u64, max: usize, start: u64) -> usize
 /// `max` fields are deleted, except that a fully expired hash is removed as a whole. A hash
 /// that loses only some fields counts as changed. All expired keys must already be deleted.
 fn expire_due_fields(state: &mut State, now: u64, max: usize, start: u64) -> usize {
-    let (mut expired, mut next) = (0, 0);
-    let is_due = |it: &Database| it.deadlines().first_field().is_some_and(|(at, _)| at <= now);
-    while let Some(db) = state.keyspace.databases().find_from(next, is_due) {
-        next = db + 1;
+    let mut expired = 0;
+    for db in state.keyspace.databases().due(now) {
         while expired < max
             && let Some((at, key)) = state.keyspace.db(db).deadlines().first_field()
             && at <= now

@@ -101,18 +101,19 @@ impl Replicated {
     /// session, or the current log time if a backfill can continue. The leader proposes a tick at
     /// that time.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        let key_deadlines =
-            self.keyspace.databases().iter().filter_map(|db| db.deadlines().first());
         let others = self.waiters.next_due().into_iter().chain(self.tables.next_deadline());
         let others = others.chain(due_backfills(self).next().map(|_| self.stamp.time.0));
-        let fields = self.keyspace.databases().iter().filter_map(|db| db.deadlines().first_field());
-        let fields = fields.map(|(deadline, _)| deadline);
-        key_deadlines.map(|deadline| deadline.at).chain(fields).chain(others).min().map(UnixMillis)
+        others.chain(self.keyspace.databases().next_deadline()).min().map(UnixMillis)
     }
 
     /// Returns the number of keys in a database, as reported by DBSIZE.
     pub fn key_count(&self, db: usize) -> usize {
         self.keyspace.db(db).key_count()
+    }
+
+    /// Returns the number of keys in all databases.
+    pub fn total_key_count(&self) -> usize {
+        self.keyspace.key_count()
     }
 
     /// Returns the indexes of the non-empty databases, in ascending order.
@@ -210,7 +211,7 @@ impl Replicated {
 
     /// Returns whether a search index has yet to add some of the existing keys.
     pub fn has_unfinished_index(&self) -> bool {
-        self.indexes.iter().any(|(_, index)| index.backfill().is_some())
+        self.indexes.unfinished().next().is_some()
     }
 
     /// Returns whether a database has keys, or a record of their deletion.

@@ -198,6 +198,8 @@ pub struct Subscriptions {
     names: [SubscribersByName; 3],
     /// For each subscribed client, the names that it subscribes to, by kind.
     clients: BTreeMap<Subscriber, [BTreeSet<Arc<[u8]>>; 3]>,
+    /// The number of `clients` of each node.
+    clients_by_node: BTreeMap<u64, usize>,
     bytes: usize,
     digest: u128,
     /// The number of subscriptions of all kinds.
@@ -277,7 +279,11 @@ impl Subscriptions {
             None => Arc::from(name),
         };
         names.entry(Arc::clone(&name)).or_default().insert(subscriber);
-        self.clients.entry(subscriber).or_default()[kind as usize].insert(Arc::clone(&name));
+        let client_names = self.clients.entry(subscriber).or_insert_with(|| {
+            *self.clients_by_node.entry(subscriber.node).or_default() += 1;
+            Default::default()
+        });
+        client_names[kind as usize].insert(Arc::clone(&name));
         self.bytes += cost(&name);
         self.count += 1;
         self.digest = self.digest.wrapping_add(digest_term(kind, &name, subscriber));
@@ -305,12 +311,18 @@ impl Subscriptions {
             client_names[kind as usize].remove(&name);
             if client_names.iter().all(BTreeSet::is_empty) {
                 self.clients.remove(&subscriber);
+                self.clients_by_node.entry(subscriber.node).and_modify(|count| *count -= 1);
             }
         }
         self.bytes -= cost(&name);
         self.count -= 1;
         self.digest = self.digest.wrapping_sub(digest_term(kind, &name, subscriber));
         Some(SubscriptionChange::Removed(kind, name, subscriber))
+    }
+
+    /// Returns how many clients of a node have subscriptions.
+    pub fn subscriber_count(&self, node: u64) -> usize {
+        self.clients_by_node.get(&node).copied().unwrap_or(0)
     }
 
     /// Removes all subscriptions of a node's clients, and returns those clients.

@@ -64,6 +64,13 @@ fn waiters_on<'a>(
     (!index.is_empty()).then(range).into_iter().flatten().map(|(.., number)| *number)
 }
 
+fn hash_of_attempt(db: usize, key: &[u8], value: &[u8]) -> u128 {
+    xxh3_128_of_parts(|out| {
+        let header = [db, key.len()].map(|number| (number as u64).to_le_bytes());
+        [header.as_flattened(), key, value].into_iter().for_each(out);
+    })
+}
+
 /// All blocked requests, numbered in arrival order.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
@@ -73,6 +80,8 @@ pub(crate) struct Waiters {
     wake_on_delete: WaitersByKey,
     /// The waiters that wait for the deletion of their key.
     awaiting_absence: WaitersByKey,
+    /// `(hash of the key and the value, number)` for each of those.
+    lock_attempts: BTreeSet<(u128, u64)>,
     deadlines: BTreeSet<(u64, u64)>,
     /// `(retry time, number)` for each waiter that has a retry time.
     retries: BTreeSet<(u64, u64)>,
@@ -123,7 +132,11 @@ impl Waiter {
 
     /// Returns the value that a request for a lock will store, which follows the key.
     pub(super) fn lock_value(&self) -> Option<&[u8]> {
-        self.argv.get(2).map(|value| &**value)
+        self.argv.get(2).filter(|_| self.awaits == AwaitedKeys::Absent).map(|value| &**value)
+    }
+
+    fn lock_attempt(&self) -> Option<u128> {
+        self.lock_value().map(|value| hash_of_attempt(self.db, &self.argv[1], value))
     }
 
     /// Returns the keys that the request is blocked on, without duplicates.
@@ -238,6 +251,7 @@ impl Waiters {
                 index.insert((waiter.db, Arc::clone(key), number));
             }
         }
+        self.lock_attempts.extend(waiter.lock_attempt().map(|hash| (hash, number)));
         if waiter.deadline != NEVER {
             self.deadlines.insert((waiter.deadline, number));
         }
@@ -279,6 +293,9 @@ impl Waiters {
             if let Some(index) = self.deletion_index(waiter.awaits) {
                 index.remove(&(waiter.db, Arc::clone(key), number));
             }
+        }
+        if let Some(hash) = waiter.lock_attempt() {
+            self.lock_attempts.remove(&(hash, number));
         }
         self.deadlines.remove(&(waiter.deadline, number));
         self.retries.remove(&(waiter.retry_at, number));
@@ -322,6 +339,17 @@ impl Waiters {
         from: u64,
     ) -> impl Iterator<Item = u64> + use<'_> {
         waiters_on(&self.awaiting_absence, db, key, from)
+    }
+
+    /// Like [`Self::awaiting_absence`], but only the waiters that will store `value`.
+    pub(crate) fn lock_attempts(
+        &self,
+        (db, key): (usize, &[u8]),
+        value: &[u8],
+        from: u64,
+    ) -> impl Iterator<Item = u64> + use<'_> {
+        let hash = hash_of_attempt(db, key, value);
+        self.lock_attempts.range((hash, from)..=(hash, u64::MAX)).map(|(_, number)| *number)
     }
 
     /// Returns whether deleting `key` wakes any waiter.

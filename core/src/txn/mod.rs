@@ -397,11 +397,11 @@ impl<'a> View<'a> {
         let database = self.state.keyspace.db(self.db);
         self.work().scan_slots(SLOTS);
         self.work().visit(KEY_VISITS * database.key_count());
-        let slots = if database.key_count() == 0 { 0 } else { SLOTS as u16 };
-        let items = (0..slots).flat_map(|slot| self.state.keyspace.items(self.db, slot));
-        for item in items.filter(|item| self.is_live(item)) {
-            visit(item.key, item.record.value.type_name());
-        }
+        self.state.keyspace.for_each_item(self.db, |item| {
+            if self.is_live(&item) {
+                visit(item.key, item.record.value.type_name());
+            }
+        });
     }
 
     /// Runs one step of SCAN: visits about `count` keys from `cursor` and returns the next cursor,
@@ -441,7 +441,7 @@ impl<'a> View<'a> {
                     visit(&item);
                 }
             }
-            slot += 1;
+            slot = database.slots().next_occupied(slot + 1).unwrap_or(SLOTS);
         }
         self.work().scan_slots(SLOTS - first); // charged even if the slots are not allocated yet
         0

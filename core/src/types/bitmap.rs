@@ -4,6 +4,11 @@
 
 use alloc::vec::Vec;
 
+use steadfast_base::cpu::with_wide_vectors;
+
+/// A search skips this many bytes at a time, which the compiler turns into vector instructions.
+const BLOCK_BYTES: usize = 128;
+
 /// Returns whether the bit at offset `at` is set.
 pub(crate) fn is_set(bytes: &[u8], at: u64) -> bool {
     bytes.get((at / 8) as usize).is_some_and(|byte| byte & (0x80 >> (at % 8)) != 0)
@@ -22,8 +27,12 @@ fn byte_span(bytes: &[u8], start: u64, end: u64) -> (&[u8], u8, u8) {
 pub(crate) fn count(bytes: &[u8], start: u64, end: u64) -> u64 {
     let (part, first_mask, last_mask) = byte_span(bytes, start, end);
     let (chunks, rest) = part.as_chunks::<8>();
-    let counts = chunks.iter().map(|chunk| u64::from_le_bytes(*chunk).count_ones());
-    let all: u64 = counts.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
+    let count = |chunk: &[u8; 8]| u64::from(u64::from_le_bytes(*chunk).count_ones());
+    let in_chunks: u64 = with_wide_vectors(
+        #[inline(always)]
+        || chunks.iter().map(count).sum(),
+    );
+    let all = in_chunks + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
     let outside = |byte: Option<&u8>, mask: u8| byte.map_or(0, |byte| (byte & !mask).count_ones());
     all - u64::from(outside(part.first(), first_mask) + outside(part.last(), last_mask))
 }
@@ -38,11 +47,34 @@ pub(crate) fn find(bytes: &[u8], is_set: bool, start: u64, end: u64) -> Option<u
         (0, byte)
     } else {
         let rest = part.get(1..)?;
-        let at = rest.iter().position(|byte| byte ^ flip != 0)?;
+        let lacks_bit =
+            |block: &&[u8; BLOCK_BYTES]| block.iter().fold(0, |all, it| all | (it ^ flip)) == 0;
+        let skipped = BLOCK_BYTES * rest.as_chunks().0.iter().take_while(lacks_bit).count();
+        let at = skipped + rest[skipped..].iter().position(|byte| byte ^ flip != 0)?;
         (at + 1, rest.get(at)? ^ flip)
     };
     let found = (start / 8 + at as u64) * 8 + u64::from(byte.leading_zeros());
     (found < end).then_some(found)
+}
+
+/// An operation of BITOP that has two operands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum BitOperation {
+    And,
+    Or,
+    Xor,
+}
+
+impl BitOperation {
+    /// Combines `other` into the first bytes of `result`.
+    pub(crate) fn apply(self, result: &mut [u8], other: &[u8]) {
+        let pairs = result.iter_mut().zip(other);
+        match self {
+            Self::And => pairs.for_each(|(byte, other)| *byte &= other),
+            Self::Or => pairs.for_each(|(byte, other)| *byte |= other),
+            Self::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
+        }
+    }
 }
 
 /// How BITFIELD handles a value that does not fit its type.
@@ -158,10 +190,10 @@ mod tests {
     fn count_and_find_match_bitwise_scan() {
         let mut rng = Rng::seeded(7);
         for _ in 0..2000 {
-            let length = 1 + rng.below(40) as usize;
-            let dense = rng.below(3);
-            let byte = |rng: &mut Rng| match (dense, rng.below(5)) {
-                (0, 0) | (1, _) => rng.below(256) as u8,
+            let length = 1 + rng.below(600) as usize;
+            let (dense, rarity) = (rng.below(3), 1 + rng.below(400));
+            let byte = |rng: &mut Rng| match (dense, rng.below(rarity)) {
+                (_, 0) | (1, _) => rng.below(256) as u8,
                 (0, _) => 0,
                 _ => 0xFF,
             };

@@ -22,6 +22,7 @@ use core::cell::Cell;
 use core::ops::Range;
 
 use libm::{round, sqrt};
+use steadfast_base::cpu::with_wide_vectors;
 
 use crate::base::xxh3::xxh3_128;
 
@@ -225,22 +226,55 @@ fn raise_at(bytes: &mut [u8], (at, shift): (usize, usize), value: u8) -> bool {
     true
 }
 
+/// Spreads eight dense registers over one byte each, by splitting them in halves three times.
+#[inline]
+const fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
+    let fours = u64::from_le_bytes([a, b, c, 0, d, e, f, 0]);
+    let twos = fours & 0x0000_0FFF_0000_0FFF | (fours & 0x00FF_F000_00FF_F000) << 4;
+    (twos & 0x003F_003F_003F_003F | (twos & 0x0FC0_0FC0_0FC0_0FC0) << 2).to_le_bytes()
+}
+
+/// The inverse of [`unpack`].
+#[inline]
+const fn pack(registers: [u8; 8]) -> [u8; 6] {
+    let ones = u64::from_le_bytes(registers);
+    let twos = ones & 0x003F_003F_003F_003F | (ones & 0x3F00_3F00_3F00_3F00) >> 2;
+    let fours = twos & 0x0000_0FFF_0000_0FFF | (twos & 0x0FFF_0000_0FFF_0000) >> 4;
+    let [a, b, c, _, d, e, f, _] = fours.to_le_bytes();
+    [a, b, c, d, e, f]
+}
+
+/// Replaces all registers of a HyperLogLog, and gives it the dense encoding.
+pub(crate) fn set_dense(bytes: &mut Vec<u8>, registers: &Registers) {
+    bytes.resize(DENSE_BYTES, 0);
+    bytes[ENCODING_OFFSET] = DENSE;
+    let packed = bytes[HEADER_BYTES..].as_chunks_mut().0.iter_mut();
+    packed.zip(registers.as_chunks().0).for_each(|(six, eight)| *six = pack(*eight));
+}
+
 /// Merges `bytes` into `into` by taking the maximum of each pair of registers.
 pub(crate) fn merge(into: &mut Registers, bytes: &[u8]) -> Result<(), CorruptHll> {
     if is_dense(bytes) {
-        let packed = bytes.get(HEADER_BYTES..DENSE_BYTES).ok_or(CorruptHll)?.as_chunks::<3>().0;
-        for (register, packed) in into.as_chunks_mut::<4>().0.iter_mut().zip(packed) {
-            let four = u32::from_le_bytes([packed[0], packed[1], packed[2], 0]);
-            for (at, current) in register.iter_mut().enumerate() {
-                *current = (*current).max((four >> (6 * at) & 63) as u8);
-            }
-        }
+        let packed = bytes.get(HEADER_BYTES..DENSE_BYTES).ok_or(CorruptHll)?.as_chunks().0;
+        // Two plain loops, which the compiler turns into vector instructions.
+        let mut unpacked = [[0; 8]; REGISTERS / 8];
+        with_wide_vectors(
+            #[inline(always)]
+            || {
+                unpacked.iter_mut().zip(packed).for_each(|(eight, six)| *eight = unpack(*six));
+                into.iter_mut()
+                    .zip(unpacked.as_flattened())
+                    .for_each(|(it, new)| *it = *new.max(it));
+            },
+        );
         return Ok(());
     }
     let (mut at, mut index) = (HEADER_BYTES, 0);
     while let Some(run) = run_at(bytes, at) {
         let covered = into.get_mut(index..index + run.count).ok_or(CorruptHll)?;
-        covered.iter_mut().for_each(|register| *register = run.value.max(*register));
+        if run.value > 0 {
+            covered.iter_mut().for_each(|register| *register = run.value.max(*register));
+        }
         (at, index) = (at + run.bytes, index + run.count);
     }
     if index == REGISTERS && at == bytes.len() { Ok(()) } else { Err(CorruptHll) }
@@ -253,12 +287,7 @@ pub(crate) fn make_dense(bytes: &mut Vec<u8>) -> Result<(), CorruptHll> {
     }
     let mut registers = EMPTY_REGISTERS;
     merge(&mut registers, bytes)?;
-    bytes.truncate(HEADER_BYTES);
-    bytes.resize(DENSE_BYTES, 0);
-    bytes[ENCODING_OFFSET] = DENSE;
-    for (index, value) in registers.into_iter().enumerate().filter(|(_, value)| *value > 0) {
-        raise_dense(bytes, index, value);
-    }
+    set_dense(bytes, &registers);
     Ok(())
 }
 
@@ -408,12 +437,13 @@ pub(crate) fn estimate(registers: &Registers) -> u64 {
     // Adjacent registers are often equal. Four histograms avoid a data dependency between
     // consecutive increments.
     let mut counts = [[0_u32; 64]; 4];
-    for four in registers.as_chunks::<4>().0 {
-        for (counts, value) in counts.iter_mut().zip(four) {
-            counts[usize::from(value & 63)] += 1;
+    for eight in registers.as_chunks::<8>().0.iter().filter(|it| **it != [0; 8]) {
+        for (at, value) in eight.iter().enumerate() {
+            counts[at % 4][usize::from(value & 63)] += 1;
         }
     }
-    let histogram: [u32; 64] = from_fn(|value| counts.iter().map(|counts| counts[value]).sum());
+    let mut histogram: [u32; 64] = from_fn(|value| counts.iter().map(|it| it[value]).sum());
+    histogram[0] = REGISTERS as u32 - histogram[1..].iter().sum::<u32>();
     let (register_count, highest) = (REGISTERS as f64, COUNTED_BITS as usize + 1);
     let mut sum =
         register_count * tau((register_count - f64::from(histogram[highest])) / register_count);

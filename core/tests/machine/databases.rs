@@ -81,6 +81,24 @@ fn keys_of_high_databases_are_removed() {
     assert_eq!(in_use(&world), [0; 0]);
 }
 
+/// Log entries read a summary of the high-numbered databases, which must follow every change.
+#[test]
+fn deadlines_of_high_databases_survive_swaps_and_flushes() {
+    let mut world = world_with(1024);
+    for (db, ttl) in [(100, 10), (200, 20), (300, 30), (400, 40), (500, 5)] {
+        query_in(&mut world, db, &format!("SET k v PX {ttl}"));
+    }
+    world.query("SWAPDB 100 600");
+    world.query("SWAPDB 200 3");
+    query_in(&mut world, 300, "MOVE k 700");
+    query_in(&mut world, 500, "FLUSHDB");
+    for remaining in [&[3, 400, 700][..], &[400, 700], &[400], &[]] {
+        world.now += 10;
+        world.query("DEL other");
+        assert_eq!(in_use(&world), remaining);
+    }
+}
+
 /// Eviction and lock protection keep track of keys across SWAPDB and FLUSHDB on high-numbered
 /// databases, even if wall time differs from log time. A restored replica evicts the same keys.
 #[test]

@@ -249,3 +249,11 @@ fn aggregation_is_charged_for_the_names_that_it_copies() {
         assert!(peak < world.machine.last_charge() + 1_000_000, "{repeated}: {peak} bytes");
     }
 }
+
+#[test]
+fn aggregation_has_at_most_1024_steps() {
+    let world = world_after(&["FT.CREATE i SCHEMA t TEXT"]);
+    let run = |steps| read(&world, &format!("FT.AGGREGATE i *{}", " FILTER 1".repeat(steps)));
+    assert!(!run(1024).contains("ERR"), "{}", run(1024));
+    assert!(run(1025).contains("more than 1024 steps"), "{}", run(1025));
+}

@@ -2,6 +2,8 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
+use core::fmt::Write;
+use core::iter::repeat_n;
 
 /// The largest magnitude at which a whole number is printed with all its digits.
 const INTEGER_MAX: f64 = (1_u64 << 62) as f64;
@@ -105,30 +107,37 @@ pub fn print_double(value: f64) -> String {
 
 /// Prints a finite number other than zero with the fewest digits that identify it.
 pub(crate) fn print_shortest(value: f64) -> String {
-    let sign = if value < 0.0 { "-" } else { "" };
-    let text = format!("{:e}", value.abs());
-    let (mantissa, exponent) = text.split_once('e').expect("`{:e}` prints an exponent");
-    let digits = mantissa.replace('.', "");
+    const WRITES: &str = "writing to a string does not fail";
+    // One buffer is edited in place, because allocations would take most of the time.
+    let mut text = String::with_capacity(32);
+    write!(text, "{:e}", value.abs()).expect(WRITES);
+    let (mantissa, exponent) = text.rsplit_once('e').expect("`{:e}` prints an exponent");
     let exponent: i32 = exponent.parse().expect("`{:e}` prints a decimal exponent");
-    let count = digits.len() as i32;
-    let shift = exponent + 1 - count; // the value is digits * 10^shift
+    text.truncate(mantissa.len());
+    if text.len() > 1 {
+        text.remove(1); // the point
+    }
+    let (count, point) = (text.len() as i32, exponent + 1);
+    let shift = point - count; // the value is its digits times 10^shift
     if shift >= 0 && exponent.abs() < count + 7 {
-        return format!("{sign}{digits}{}", "0".repeat(shift as usize));
-    }
-    if shift < 0 && (shift > -7 || exponent.abs() < 4) {
-        let point = count + shift;
-        return if point <= 0 {
-            format!("{sign}0.{}{digits}", "0".repeat(-point as usize))
+        text.extend(repeat_n('0', shift as usize));
+    } else if shift < 0 && (shift > -7 || exponent.abs() < 4) {
+        if point <= 0 {
+            text.insert_str(0, &"0.00000"[..(2 - point) as usize]);
         } else {
-            let (whole, fraction) = digits.split_at(point as usize);
-            format!("{sign}{whole}.{fraction}")
-        };
+            text.insert(point as usize, '.');
+        }
+    } else {
+        text.truncate(EXPONENT_DIGITS_MAX - usize::from(value < 0.0));
+        if count > 1 {
+            text.insert(1, '.');
+        }
+        write!(text, "e{exponent:+}").expect(WRITES);
     }
-    let digits = &digits[..digits.len().min(EXPONENT_DIGITS_MAX - sign.len())];
-    let (first, rest) = digits.split_at(1);
-    let point = if rest.is_empty() { "" } else { "." };
-    let exponent_sign = if exponent < 0 { '-' } else { '+' };
-    format!("{sign}{first}{point}{rest}e{exponent_sign}{}", exponent.abs())
+    if value < 0.0 {
+        text.insert(0, '-');
+    }
+    text
 }
 
 /// Prints a number with at most `digits` significant digits, like `%g` in C. `digits` must not be 0.

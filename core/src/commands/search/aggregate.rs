@@ -144,9 +144,6 @@ pub(super) fn parse_step<'r>(
     args: &mut Args<'r>,
     meter: &Meter<'_>,
 ) -> Result<bool> {
-    if steps.list.len() > STEPS_MAX {
-        return Err(ReplyError::new(format!("ERR the command has more than {STEPS_MAX} steps")));
-    }
     match keyword(option).as_slice() {
         b"LOAD" if args.consume("*") => steps.loads_all = true,
         b"LOAD" => steps.list.push(Step::Load(named_fields(args)?)),
@@ -170,6 +167,9 @@ pub(super) fn parse_step<'r>(
             (arrangement.offset, arrangement.count) = (offset, Some(count));
         }
         _ => return Ok(false),
+    }
+    if steps.list.len() > STEPS_MAX {
+        return Err(ReplyError::new(format!("ERR the command has more than {STEPS_MAX} steps")));
     }
     Ok(true)
 }

@@ -13,7 +13,7 @@ use crate::spec::KeyAccess;
 use crate::spec::args::{Args, unsupported};
 use crate::txn::{Txn, View};
 
-/// Every changed key is compared with the prefixes of all indexes.
+/// Every changed key is charged for the prefixes of all indexes.
 const INDEXES_MAX: usize = 1024;
 const TOTAL_PREFIXES_MAX: usize = 2048;
 

@@ -89,6 +89,8 @@ pub(crate) struct SlotGroup {
     indexes: [SlotIndex; GROUP_SLOTS],
     slots: [Slot; GROUP_SLOTS],
     pub(crate) arena: Arena,
+    /// One bit for each slot that has keys.
+    pub(super) occupied: [u64; GROUP_SLOTS / 64],
     /// The number of leading slots that have yet to be freed while the group is being discarded.
     unfreed_slots: usize,
 }
@@ -125,6 +127,7 @@ impl SlotGroup {
         indexes: [const { SlotIndex::EMPTY }; GROUP_SLOTS],
         slots: [const { Slot::EMPTY }; GROUP_SLOTS],
         arena: Arena::EMPTY,
+        occupied: [0; GROUP_SLOTS / 64],
         unfreed_slots: GROUP_SLOTS,
     };
 

@@ -27,6 +27,8 @@ const BM25_B: f32 = 0.75;
 const TANH_FACTOR: f64 = 4.0;
 /// An upper bound is summed in another order than a score, so it is raised by this factor.
 const ROUNDING: f64 = 1.0 + 1e-9;
+/// Up to this many documents are scored together, so that a clause visits only those that it has.
+const SCORED_IDS: usize = 32;
 /// The work of scoring one clause for one document.
 const CLAUSE_WORK: usize = 48;
 
@@ -82,20 +84,26 @@ struct Node<'m> {
 }
 
 impl Node<'_> {
-    /// Returns the hits in a document. Most calls come in ascending order.
-    fn hits_in(&self, id: DocumentId) -> &[Hit] {
-        let (hits, mut start) = (&self.hits[..], self.cursor.get());
-        if hits[..start].last().is_some_and(|it| it.document >= id) {
-            start = 0;
+    /// Calls `visit` for each of some ascending `ids` that has hits, with its position and those hits.
+    /// Most calls come in ascending order.
+    #[inline]
+    fn for_each_match(&self, ids: &[DocumentId], mut visit: impl FnMut(usize, &[Hit])) {
+        let (passed, mut hits) = self.hits.split_at(self.cursor.get());
+        if passed.last().is_some_and(|it| it.document >= ids[0]) {
+            hits = &self.hits;
         }
-        let mut stride = 1;
-        while hits.get(start + stride - 1).is_some_and(|it| it.document < id) {
-            (start, stride) = (start + stride, 2 * stride);
+        let mut at = 0;
+        while let Some(&Hit { document, .. }) =
+            hits.first().filter(|it| it.document <= ids[ids.len() - 1])
+        {
+            at += ids[at..].iter().take_while(|id| **id < document).count();
+            let own;
+            (own, hits) = split_before(hits, ids[at].max(document + 1));
+            if ids[at] == document {
+                visit(at, own);
+            }
         }
-        start +=
-            hits[start..hits.len().min(start + stride - 1)].partition_point(|it| it.document < id);
-        self.cursor.set(start);
-        &hits[start..][..hits[start..].iter().take_while(|it| it.document == id).count()]
+        self.cursor.set(self.hits.len() - hits.len());
     }
 
     /// RediSearch sorts the parts of an intersection by this estimate of their matches.
@@ -110,6 +118,17 @@ impl Node<'_> {
             _ => u32::MAX.into(),
         }
     }
+}
+
+/// Splits off the hits in documents before `id`. They are usually few, so the search gallops.
+#[inline]
+fn split_before(hits: &[Hit], id: DocumentId) -> (&[Hit], &[Hit]) {
+    let (mut start, mut stride) = (0, 1);
+    while hits.get(start + stride - 1).is_some_and(|it| it.document < id) {
+        (start, stride) = (start + stride, 2 * stride);
+    }
+    let rest = &hits[start..hits.len().min(start + stride - 1)];
+    hits.split_at(start + rest.partition_point(|it| it.document < id))
 }
 
 /// The formula of a scorer for one index.
@@ -181,20 +200,33 @@ impl Formula {
         }
     }
 
-    /// Returns the score of a clause, which is 0 if the document does not match it.
-    fn clause(&self, node: &Node<'_>, id: DocumentId, saturation: f64) -> f64 {
-        let children = node.children.iter().map(|child| self.clause(child, id, saturation));
-        node.clause.weight
-            * match node.clause.filter {
-                Filter::Term(_) => match node.hits_in(id) {
-                    [] => 0.0,
-                    hits => self.leaf(node, hits, u32::MAX, saturation),
-                },
-                Filter::Or(_) => children.fold(0.0, |total, it| self.add_alternative(total, it)),
-                _ if !node.clause.documents.contains(id) => 0.0,
-                _ if node.children.is_empty() => self.leaf(node, &[], 1, saturation),
-                _ => children.fold(0.0, |total, score| total + score),
+    /// Adds the score of a clause to the total of each document in a batch that matches it.
+    fn add_clause(
+        &self,
+        (node, is_alternative): (&Node<'_>, bool),
+        batch @ (ids, saturations): (&[DocumentId], &[f64]),
+        totals: &mut [f64],
+    ) {
+        let mut add = |at: usize, score: f64| {
+            let (total, score) = (totals[at], node.clause.weight * score);
+            totals[at] =
+                if is_alternative { self.add_alternative(total, score) } else { total + score };
+        };
+        if let Filter::Term(_) = node.clause.filter {
+            return node.for_each_match(ids, |at, hits| {
+                add(at, self.leaf(node, hits, u32::MAX, saturations[at]));
+            });
+        }
+        let (is_union, mut sums) = (matches!(node.clause.filter, Filter::Or(_)), [0.0; SCORED_IDS]);
+        node.children.iter().for_each(|child| self.add_clause((child, is_union), batch, &mut sums));
+        for (at, id) in ids.iter().enumerate() {
+            match () {
+                () if is_union => add(at, sums[at]),
+                () if !node.clause.documents.contains(*id) => {}
+                () if node.children.is_empty() => add(at, self.leaf(node, &[], 1, saturations[at])),
+                () => add(at, sums[at]),
             }
+        }
     }
 }
 
@@ -274,10 +306,15 @@ impl<'m> Scoring<'m> {
             }
             // TFIDF divides by a number that is at least as high as the frequency.
             let frequency_max = if formula.scorer.is_tf_idf() { 1 } else { u32::MAX };
+            let mut single = None;
             for (number, hits) in
                 node.hits.chunk_by(|one, other| one.document == other.document).enumerate()
             {
-                highest = highest.max(formula.leaf(&node, hits, frequency_max, saturation));
+                // Most documents have one hit that is like the last one.
+                let kind = (hits[0].group, hits[0].frequency);
+                if hits.len() > 1 || single.replace(kind) != Some(kind) {
+                    highest = highest.max(formula.leaf(&node, hits, frequency_max, saturation));
+                }
                 if number % BATCH == BATCH - 1 {
                     searcher.spend(CLAUSE_WORK * BATCH).await?;
                 }
@@ -291,12 +328,31 @@ impl<'m> Scoring<'m> {
 
     /// Returns the score of a match.
     pub(crate) fn score(&self, id: DocumentId) -> Result<f64> {
-        self.searcher.meter.spend(self.work_per_document)?;
-        let Norms { length, max_frequency, score: factor } =
-            self.searcher.reader.with_document(id, Document::norms);
+        self.scores(&[id]).map(|scores| scores[0])
+    }
+
+    /// Returns the scores of up to [`SCORED_IDS`] matches, which must be in ascending order.
+    fn scores(&self, ids: &[DocumentId]) -> Result<[f64; SCORED_IDS]> {
+        self.searcher.meter.spend(self.work_per_document * ids.len())?;
+        let (mut norms, mut saturations) = ([Norms::default(); SCORED_IDS], [0.0; SCORED_IDS]);
+        for (at, id) in ids.iter().enumerate() {
+            norms[at] = self.searcher.reader.with_document(*id, Document::norms);
+            saturations[at] = self.formula.saturation(norms[at].length);
+        }
+        let mut scores = [0.0; SCORED_IDS];
+        if let Some(root) = &self.root {
+            self.formula.add_clause((root, false), (ids, &saturations), &mut scores);
+        }
+        for (at, id) in ids.iter().enumerate() {
+            scores[at] = self.apply_norms(*id, norms[at], scores[at])?;
+        }
+        Ok(scores)
+    }
+
+    /// Turns the sum over the clauses into the score of a document.
+    fn apply_norms(&self, id: DocumentId, norms: Norms, sum: f64) -> Result<f64> {
+        let Norms { length, max_frequency, score: factor } = norms;
         let (formula, factor) = (&self.formula, f64::from(factor));
-        let sum =
-            self.root.as_ref().map_or(0.0, |it| formula.clause(it, id, formula.saturation(length)));
         let divisor = match formula.scorer {
             Scorer::DocumentScore => return Ok(factor),
             Scorer::Dismax => return Ok(sum),
@@ -368,8 +424,11 @@ impl<'m> Scoring<'m> {
             }
             let next = documents & &left;
             left -= &next;
-            for id in &next {
-                ranking.add(Ranked { id, value: self.score(id)? }, 0).await?;
+            let (mut next, mut buffer) = (next.iter(), [0; SCORED_IDS]);
+            while let ids @ [_, ..] = next.next_many(&mut buffer) {
+                for (&id, value) in ids.iter().zip(self.scores(ids)?) {
+                    ranking.add(Ranked { id, value }, 0).await?;
+                }
             }
         }
         ranking.finish().await

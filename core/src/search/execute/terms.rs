@@ -17,6 +17,8 @@ use crate::search::text::Pattern;
 /// The work of reading one posting, and of testing one word of a document.
 const POSTING_WORK: usize = 48;
 pub(super) const WORD_WORK: usize = 24;
+/// From this many postings on, merging them into a set is faster than inserting each.
+const MERGED_POSTINGS_MIN: usize = 32;
 /// The estimated memory of a [`Variant`] and of its group, without its text.
 const VARIANT_BYTES: usize = 96;
 
@@ -261,9 +263,16 @@ impl Searcher<'_> {
         if self.is_restricted || self.prefers_documents(words, candidates.len()) {
             return self.filter(candidates, &mut test).await;
         }
+        let mut add = |postings: &[Posting]| {
+            let ids = postings.iter().map(|it| it.0);
+            if postings.len() < MERGED_POSTINGS_MIN {
+                found.extend(ids);
+            } else {
+                found |= RoaringBitmap::from_sorted_iter(ids).expect("postings are sorted");
+            }
+        };
         for variant in words.variants.iter().filter(|it| it.is_in_fields) {
-            self.read_postings(variant.word, &mut |it| found.extend(it.iter().map(|it| it.0)))
-                .await?;
+            self.read_postings(variant.word, &mut add).await?;
         }
         self.recheck_changed(found, candidates, &mut test).await
     }

@@ -182,6 +182,7 @@ impl<'v> FieldValues<'v> {
         meter.allocate(first_value.len())?;
         let Occurrences { distinct, sequence } = self.split(schema, meter)?;
         let (mut ids, mut new_bytes) = (vec![NEXT_VALUE; 1 + distinct.len()], 0);
+        words.prefetch(field, distinct.keys().map(|(hash, _)| *hash));
         for ((_, text), number) in &distinct {
             ids[*number as usize] = if let Some(id) = words.find(field, text) {
                 id

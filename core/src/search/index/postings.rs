@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 use super::sparse::SparseArray;
 use super::{DocumentId, WordId};
-use crate::base::prefetch::prefetch;
+use crate::base::prefetch::{prefetch, prefetch_prefix};
 use crate::keyspace::IndexPart;
 use crate::types::packed::{put_entry, put_length, split_length};
 use crate::types::{FreeQueue, Tree};
@@ -169,6 +169,11 @@ impl Postings {
     /// Asks the CPU to load what [`Self::count_document`] changes.
     pub(super) fn prefetch(&self, id: WordId) {
         self.record(id).into_iter().for_each(|record| prefetch(&record.documents));
+    }
+
+    /// Asks the CPU to load what [`Self::get`] reads besides the record.
+    pub(super) fn prefetch_text(&self, id: WordId) {
+        self.record(id).into_iter().for_each(|record| prefetch_prefix(&*record.bytes, 32));
     }
 
     /// Changes the number of documents of a word by one, and returns it.

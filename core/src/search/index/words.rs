@@ -140,6 +140,15 @@ impl Words {
         Some(self.cache[slot]).filter(|id| !self.hidden.contains(*id))
     }
 
+    /// Asks the CPU to load what [`Self::find`] reads for the words with these XXH3 hashes. Each pass
+    /// reads what the previous one has loaded.
+    pub(super) fn prefetch(&self, field: usize, hashes: impl Iterator<Item = u32> + Clone) {
+        let Some(mask) = self.cache.len().checked_sub(1) else { return };
+        let ids = hashes.map(|hash| self.cache[(hash as usize ^ field) & mask]);
+        ids.clone().for_each(|id| self.postings.prefetch(id));
+        ids.for_each(|id| self.postings.prefetch_text(id));
+    }
+
     fn search(&self, field: usize, text: &[u8]) -> Option<WordId> {
         let key = key(field, false, text);
         let id = self.dictionary.seek(&key).1?.strip_prefix(&key[..])?;

@@ -179,7 +179,7 @@ fn room_for_backfill(state: &Replicated, index: &Index) -> Option<u64> {
 
 /// Returns the memory that the leader must keep free for the backfills, in bytes.
 pub(in crate::state) fn room_for_backfills(state: &Replicated) -> u64 {
-    state.indexes.iter().filter_map(|(_, it)| room_for_backfill(state, it)).max().unwrap_or(0)
+    state.indexes.unfinished().filter_map(|(_, it)| room_for_backfill(state, it)).max().unwrap_or(0)
 }
 
 /// Returns whether the backfill of an index has paused because memory is full.
@@ -208,7 +208,11 @@ pub(in crate::state) fn can_continue_backfill(state: &Replicated, index: &Index)
 
 /// Returns the names of the indexes whose backfill can continue.
 pub(crate) fn due_backfills(state: &Replicated) -> impl Iterator<Item = &Rc<[u8]>> {
-    state.indexes.iter().filter(|(_, it)| can_continue_backfill(state, it)).map(|(name, _)| name)
+    state
+        .indexes
+        .unfinished()
+        .filter(|(_, it)| can_continue_backfill(state, it))
+        .map(|(name, _)| name)
 }
 
 /// Creates the empty index for a row of a snapshot. Returns `None` if the row is invalid.

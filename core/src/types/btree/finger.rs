@@ -67,6 +67,13 @@ impl Tree {
         self.finger.set(fits.then_some(Finger { rank, steps, start, is_at_entry }));
     }
 
+    /// Returns the rank and the byte offset of the finger, if it is in the leaf at `path`.
+    #[inline]
+    pub(super) fn finger_in(&self, path: TreePath) -> Option<(usize, usize)> {
+        let finger = self.finger.get().filter(|it| u64::from(it.steps) == path.steps);
+        finger.map(|it| (it.rank as usize, it.start as usize))
+    }
+
     /// Increments the edit counter and invalidates the finger. Every mutation must call this.
     #[inline]
     pub(super) fn record_change(&mut self) {

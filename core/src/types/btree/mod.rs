@@ -38,6 +38,7 @@ use finger::{Finger, TreePath};
 use journal::Attachment;
 use leaf::Leaf;
 
+use super::packed::PackedIter;
 use crate::base::prefetch::{prefetch, prefetch_prefix};
 
 /// The maximum size of an ordinary leaf with more than one entry.
@@ -377,7 +378,11 @@ impl Tree {
         };
         // otherwise the scan stalls on each cache line in turn
         prefetch_prefix(leaf.bytes(), LEAF_BYTES_MAX);
-        let mut entries = leaf.iter();
+        // Set operations search in ascending order, so the last search has often ended just before.
+        let is_before = |start| leaf.entry_at(start).is_some_and(|it| is_below(it, key, prefix));
+        let last = self.finger_in(path).filter(|(_, start)| is_before(*start));
+        let (mut rank, start) = last.unwrap_or((rank, 0));
+        let mut entries = PackedIter::from_rank(&leaf.bytes()[start..], 0);
         let (left, found) = loop {
             let left = entries.bytes_left();
             match entries.next() {
