@@ -55,7 +55,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             tokio::task::spawn_local(connection);
             senders.extend(std::iter::repeat_n((sender, port), options.pipeline.get()));
         }
-        let (mut rng, keys, digits) = (Rng::new(), options.keys.get(), options.digits);
+        let (mut rng, keys, digits) = (Rng::new(options.seed), options.keys.get(), options.digits);
         let (value, recorder) = (rng.value(options.bytes), Recorder::new(options));
         let puts = Rc::new(RefCell::new(Puts { recorder, rng, keys, digits, value }));
         let mut streams = JoinSet::new();

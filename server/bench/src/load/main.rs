@@ -48,6 +48,9 @@ struct Options {
     /// Exclusive upper bound for generated numbers.
     #[arg(long, default_value = "100000")]
     keys: NonZeroU64,
+    /// Seed of the generated numbers and values.
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
     /// Pad generated numbers with zeros to this width.
     #[arg(long, default_value_t = 12)]
     digits: usize,

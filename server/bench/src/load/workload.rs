@@ -7,13 +7,13 @@ use crate::{Options, Result};
 const RAND: &str = "__rand__";
 const UNIT: &str = "__unit__";
 
-/// A xorshift generator with a fixed seed, so that all servers in a comparison get the same
+/// A xorshift generator with a given seed, so that all servers in a comparison get the same
 /// requests.
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    pub(crate) fn new() -> Self {
-        Self(0x9E37_79B9_7F4A_7C15)
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(seed << 1 | 1))
     }
 
     /// Returns 56 random bits.
@@ -94,7 +94,7 @@ pub(crate) struct Workload<'a> {
 
 impl<'a> Workload<'a> {
     pub(crate) fn new(options: &'a Options) -> Result<Self> {
-        let mut rng = Rng::new();
+        let mut rng = Rng::new(options.seed);
         let value = rng.value(options.bytes);
         let units = options.commands.split(|argument| argument == "|");
         let templates: Vec<_> =
