@@ -9,6 +9,7 @@ pub(crate) mod budget;
 pub(crate) mod dump;
 mod exec_plan;
 pub(crate) mod login;
+mod logins;
 pub(crate) mod packed;
 pub(crate) mod pops;
 mod registry;
@@ -36,7 +37,7 @@ pub(crate) use waiting_read::{CallSettings, CoreSpec, ReadRoute, SearchTarget, W
 use block_state::BlockState;
 use budget::Account;
 use dump::Dump;
-use session::{BufferUsage, Session};
+use session::{BufferUsage, Session, SessionCounts};
 
 /// The size of one socket read. Most requests are smaller, so a short read means that no more input
 /// is available.
@@ -65,6 +66,9 @@ pub(crate) struct Client {
     pub(crate) replies: RefCell<ReplyQueue>,
     pub(crate) account: Rc<Account>,
     pub(crate) block_state: BlockState,
+    /// This connection's part of `totals`.
+    counted: Cell<SessionCounts>,
+    totals: Rc<Cell<SessionCounts>>,
     quota: Cell<ProposalQuota>,
     /// The index of the last applied entry that contained a request from this client.
     last_write: Cell<u64>,
@@ -81,7 +85,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    fn new(session: Session, account: Account) -> Self {
+    fn new(session: Session, account: Account, totals: Rc<Cell<SessionCounts>>) -> Self {
         let account = Rc::new(account);
         Self {
             id: session.id,
@@ -89,6 +93,8 @@ impl Client {
             replies: RefCell::new(ReplyQueue::new(Rc::clone(&account))),
             account,
             block_state: BlockState::default(),
+            counted: Cell::default(),
+            totals,
             quota: Cell::new(ProposalQuota::None),
             last_write: Cell::new(0),
             input: Cell::new((0, 0)),
@@ -129,10 +135,17 @@ impl Client {
     /// longer fits in the budget.
     pub(crate) fn charge_session(&self) {
         let bytes = self.session.borrow().memory_bytes(&[]);
+        if !self.is_closed() {
+            self.set_counts(self.session.borrow().counts());
+        }
         self.account.set_queued(self.session.borrow().transaction.queue_memory_bytes());
         if !self.is_closed() && !self.account.set_session(bytes) {
             self.replies.borrow_mut().evict();
         }
+    }
+
+    fn set_counts(&self, counts: SessionCounts) {
+        self.totals.update(|totals| totals.replacing(self.counted.replace(counts), counts));
     }
 
     /// Returns true if a command inside MULTI must wait for memory. If `input_bytes` is given, the

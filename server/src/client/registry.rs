@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use steadfast_core::acl::DEFAULT;
 use steadfast_core::state::State;
 use steadfast_core::state::pubsub::{Subscriber, SubscriptionCounts};
 
 use super::Client;
 use super::budget::{Account, Budget};
-use super::session::{BufferUsage, Session};
+use super::logins::Logins;
+use super::session::{BufferUsage, Session, SessionCounts};
 use crate::env::Env;
 
 /// The width of each node's range of client IDs, in bits.
@@ -41,6 +43,10 @@ pub(crate) struct Clients {
     /// is being applied.
     next_id: Cell<u64>,
     budget: Rc<Budget>,
+    logins: RefCell<Logins>,
+    totals: Rc<Cell<SessionCounts>>,
+    /// The largest input and the largest output of any client at the last check, in bytes.
+    largest_buffers: (usize, usize),
     /// Clients whose reply queue starts with a read that the event loop has not run yet.
     ready: RefCell<Vec<Rc<Client>>>,
     /// Disconnected clients that may still be subscribed or blocked in the replicated state.
@@ -56,6 +62,9 @@ impl Clients {
             by_id: BTreeMap::new(),
             next_id: Cell::new(first_id(node)),
             budget,
+            logins: RefCell::default(),
+            totals: Rc::default(),
+            largest_buffers: (0, 0),
             ready: RefCell::default(),
             disconnected: RefCell::default(),
             pause: None,
@@ -93,8 +102,9 @@ impl Clients {
     /// Creates a client and charges its connection to the budget. The caller must then call
     /// [`Self::insert`].
     pub(crate) fn create(&self, session: Session, connection_bytes: usize) -> Rc<Client> {
+        self.record_login(&session);
         let account = Account::new(&self.budget, session.id, connection_bytes);
-        let client = Rc::new(Client::new(session, account));
+        let client = Rc::new(Client::new(session, account, Rc::clone(&self.totals)));
         self.budget.register(&client);
         client
     }
@@ -105,7 +115,42 @@ impl Clients {
     }
 
     pub(crate) fn remove(&mut self, id: u64) -> Option<Rc<Client>> {
-        self.by_id.remove(&id)
+        self.logins.get_mut().remove(id);
+        self.by_id.remove(&id).inspect(|client| client.set_counts(SessionCounts::default()))
+    }
+
+    /// Call this after each login.
+    pub(crate) fn record_login(&self, session: &Session) {
+        if let Some(user) = session.login.user() {
+            self.logins.borrow_mut().record(session.id, user);
+        }
+    }
+
+    /// Returns the clients that may ever have been logged in as `user`.
+    pub(crate) fn past_and_present_of(&self, user: &[u8]) -> Vec<&Rc<Client>> {
+        if user == DEFAULT {
+            return self.iter().collect();
+        }
+        self.logins.borrow().clients_of(user).into_iter().filter_map(|id| self.get(id)).collect()
+    }
+
+    pub(crate) fn totals(&self) -> SessionCounts {
+        self.totals.get()
+    }
+
+    pub(crate) const fn largest_buffers(&self) -> (usize, usize) {
+        self.largest_buffers
+    }
+
+    /// Calls [`Client::check_idle`] for each client, and records the largest buffers.
+    pub(crate) fn check_all(&mut self, now: Duration, timeout: Option<Duration>) {
+        let (mut input, mut output) = (0, 0);
+        for client in self.iter() {
+            let usage = client.usage(now);
+            (input, output) = (input.max(usage.unread), output.max(usage.output + usage.held));
+            client.check_idle(now, timeout);
+        }
+        self.largest_buffers = (input, output);
     }
 
     /// Records a disconnected client. The next turn removes its subscriptions and cancels its

@@ -118,37 +118,25 @@ pub struct BufferUsage {
     pub is_blocked: bool,
 }
 
-/// Statistics over all connections of a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ConnectionStats {
-    /// Number of clients with subscriptions.
-    pub subscribers: usize,
-    /// Number of clients that watch keys.
+/// What one session, or all sessions of a node, add to `INFO clients`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SessionCounts {
+    /// The clients with subscriptions on the Sentinel port. The state counts the other subscribers.
+    pub sentinel_subscribers: usize,
+    /// The clients that watch keys.
     pub watching: usize,
-    /// Total number of watched keys.
     pub watched_keys: usize,
-    /// The largest unprocessed input of any client, in bytes.
-    pub input_max: usize,
-    /// The largest output of any client, in bytes.
-    pub output_max: usize,
-    /// Total memory of all clients, in bytes.
-    pub bytes: usize,
 }
 
-impl ConnectionStats {
-    /// Adds one connection to the statistics.
-    pub(crate) fn add(
-        &mut self,
-        session: &Session,
-        subscriptions: SubscriptionCounts,
-        usage: BufferUsage,
-    ) {
-        self.subscribers += usize::from(!subscriptions.is_empty());
-        self.watching += usize::from(session.transaction.watched_count() > 0);
-        self.watched_keys += session.transaction.watched_count();
-        self.input_max = self.input_max.max(usage.unread);
-        self.output_max = self.output_max.max(usage.output + usage.held);
-        self.bytes += session.bytes(usage);
+impl SessionCounts {
+    /// Returns the totals after one session has changed from `old` to `new`.
+    pub(super) const fn replacing(self, old: Self, new: Self) -> Self {
+        Self {
+            sentinel_subscribers: self.sentinel_subscribers + new.sentinel_subscribers
+                - old.sentinel_subscribers,
+            watching: self.watching + new.watching - old.watching,
+            watched_keys: self.watched_keys + new.watched_keys - old.watched_keys,
+        }
     }
 }
 
@@ -284,6 +272,12 @@ impl Session {
         let names = self.name.len() + self.library.len() + self.library_version.len();
         let prefixes = self.tracking.as_ref().map_or(0, |mode| mode.prefix_bytes);
         self.transaction.memory_bytes(more_keys) + 4 * names + self.events.memory_bytes() + prefixes
+    }
+
+    pub(super) fn counts(&self) -> SessionCounts {
+        let watched_keys = self.transaction.watched_count();
+        let sentinel_subscribers = usize::from(!self.events.counts().is_empty());
+        SessionCounts { sentinel_subscribers, watching: watched_keys.min(1), watched_keys }
     }
 
     /// Records the name of an EXEC exactly as the client sent it. MONITOR needs it later, once the

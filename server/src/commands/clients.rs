@@ -105,10 +105,14 @@ fn kill(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
     // connection is closed after the reply.
     let is_selected =
         |other: &Session| matches(other, node.front.clients.subscriptions(node.machine(), other));
-    let others = node
-        .front
-        .clients
-        .iter()
+    let clients = &node.front.clients;
+    let candidates = match (filter.id, &filter.user) {
+        (Some(id), _) => clients.get(id).into_iter().collect(),
+        (None, Some(user)) => clients.past_and_present_of(user),
+        (None, None) => clients.iter().collect(),
+    };
+    let others = candidates
+        .into_iter()
         .filter(|client| client.session.try_borrow().is_ok_and(|other| is_selected(&other)));
     let killed =
         others.inspect(|client| node.front.clients.kill(client)).count() + usize::from(kills_self);
@@ -185,17 +189,15 @@ impl KillFilter {
     fn matches(&self, session: &Session, subscriptions: SubscriptionCounts, now_ms: u64) -> bool {
         let age = now_ms.saturating_sub(session.created_ms) / 1000;
         let endpoints = &session.endpoints;
-        let local_address = endpoints.local.as_ref().map(ToString::to_string);
         let user = session.login.name();
         self.id.is_none_or(|id| id == session.id)
             && self.age.is_none_or(|min_age| age >= min_age)
             && self.kind.is_none_or(|kind| kind.matches(!subscriptions.is_empty()))
             && self.user.as_ref().is_none_or(|expected| *expected == user)
             && self.address.as_ref().is_none_or(|address| *address == endpoints.client.to_string())
-            && self
-                .local_address
-                .as_ref()
-                .is_none_or(|address| Some(address) == local_address.as_ref())
+            && self.local_address.as_ref().is_none_or(|address| {
+                endpoints.local.as_ref().is_some_and(|local| *address == local.to_string())
+            })
     }
 }
 

@@ -213,7 +213,7 @@ fn info(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutc
     let state = if node.status().leader_id() == 0 || assigned == 0 { "fail" } else { "ok" };
     let (ok, term) = (assigned - pfail, node.status().term());
     let epoch = shards.iter().map(|shard| shard.term).fold(term, u64::max);
-    Ok(Reply::bulk_owned(format!(
+    Ok(verbatim(format!(
         "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{ok}\r\ncluster_slots_pfail:{pfail}\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{node_count}\r\ncluster_size:{size}\r\ncluster_current_epoch:{epoch}\r\ncluster_my_epoch:{term}\r\n"
     )))
 }
@@ -243,7 +243,11 @@ pub(super) fn members(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]
 
 fn node_lines(shards: &[TopologyShard]) -> Reply<'static> {
     let lines = shards.iter().flat_map(|shard| shard.nodes.iter().map(|it| node_line(shard, it)));
-    Reply::bulk_owned(lines.map(|line| line + "\n").collect::<String>())
+    verbatim(lines.map(|line| line + "\n").collect())
+}
+
+fn verbatim(text: String) -> Reply<'static> {
+    Reply::Verbatim(text.into_bytes().into())
 }
 
 /// Returns `name host:port@bus-port flags master ping-sent pong-received epoch link-state slots`.
@@ -315,7 +319,7 @@ fn slots(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOut
                 Reply::bulk_owned(member.host.clone()),
                 Reply::Int(i64::from(member.port)),
                 Reply::bulk_owned(shard.name_of(member)),
-                Reply::Array(Vec::new()),
+                Reply::Map(Vec::new()),
             ])
         };
         let nodes = shard.nodes.iter().filter(|it| it.is_up || it.is_leader).map(node_of);

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
@@ -118,6 +119,8 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
 #[derive(Clone)]
 struct CommandInfo {
     name: String,
+    /// The length of the container's name if this is a subcommand, and otherwise of `name`.
+    top_level_length: usize,
     flags: Vec<&'static str>,
     group: &'static str,
     spec: CommandSpec<()>,
@@ -126,7 +129,7 @@ struct CommandInfo {
 impl CommandInfo {
     /// Returns the name of the container if this is a subcommand, and otherwise its own name.
     fn top_level_name(&self) -> &str {
-        self.name.split_once('|').map_or(&self.name, |(container, _)| container)
+        &self.name[..self.top_level_length]
     }
 }
 
@@ -164,6 +167,7 @@ fn describe_spec<H>(group: CommandGroup, spec: &CommandSpec<H>, is_local: bool) 
     flags.extend(spec.keys.are_movable().then_some("movablekeys"));
     CommandInfo {
         name: spec.name.to_ascii_lowercase(),
+        top_level_length: spec.name.find('|').unwrap_or(spec.name.len()),
         flags,
         group: match group {
             CommandGroup::Bitmap => "bitmap",
@@ -190,10 +194,10 @@ fn describe_spec<H>(group: CommandGroup, spec: &CommandSpec<H>, is_local: bool) 
     }
 }
 
-/// Returns the commands of both tables, sorted by name. Subcommands are named `container|name`.
-/// Callers should build this list once and reuse it, because a single request may look up many
-/// names.
-fn all() -> Vec<CommandInfo> {
+/// The commands of both tables, sorted by name. Subcommands are named `container|name`.
+static ALL: LazyLock<Vec<CommandInfo>> = LazyLock::new(describe_all);
+
+fn describe_all() -> Vec<CommandInfo> {
     let mut all = Vec::new();
     for family in commands::FAMILIES {
         all.extend(family.commands.iter().map(|spec| describe_spec(family.group, spec, false)));
@@ -233,6 +237,7 @@ fn lookup_command<'a>(all: &'a [CommandInfo], name: &str) -> Option<Cow<'a, Comm
     };
     Some(Cow::Owned(CommandInfo {
         name: name.to_owned(),
+        top_level_length: name.len(),
         flags: Vec::new(),
         group: first.group,
         spec,
@@ -241,7 +246,7 @@ fn lookup_command<'a>(all: &'a [CommandInfo], name: &str) -> Option<Cow<'a, Comm
 
 /// Returns the names of the commands and containers in a category, for ACL CAT.
 pub(super) fn commands_in(category: Categories) -> Vec<String> {
-    ListFilter::Category(category).matching_names(&all())
+    ListFilter::Category(category).matching_names(&ALL)
 }
 
 /// Returns the subcommands of a container.
@@ -296,20 +301,23 @@ fn resolve_renamed_args(node: &Context<'_>, argv: &[&[u8]]) -> Vec<Vec<u8>> {
 
 /// Returns all commands except those that `rename-command` disables on this node. Renamed commands
 /// keep their original names, as in Redis.
-fn enabled_commands(node: &Context<'_>) -> Vec<CommandInfo> {
+fn enabled_commands(node: &Context<'_>) -> Cow<'static, [CommandInfo]> {
     let disabled: Vec<String> = RenamedCommands(&node.config().renamed)
         .pairs()
         .filter(|(_, new)| new.is_empty())
         .map(|(name, _)| String::from_utf8_lossy(name).to_ascii_lowercase())
         .collect();
-    let mut all = all();
+    if disabled.is_empty() && !node.config().shard.is_on() {
+        return Cow::Borrowed(&ALL);
+    }
+    let mut all = ALL.clone();
     // All keys are in the slot of the lock, so a client need not send COMMAND GETKEYS, which it would
     // send to a node of the first shard.
     for fenced in all.iter_mut().filter(|it| it.name == "fenced" && node.config().shard.is_on()) {
         fenced.flags.retain(|flag| *flag != "movablekeys");
     }
     all.retain(|command| !disabled.iter().any(|name| command.top_level_name() == name));
-    all
+    Cow::Owned(all)
 }
 
 fn command(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
@@ -317,7 +325,10 @@ fn command(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome
 }
 
 fn command_count(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    Ok(Reply::Int(top_level_names(&enabled_commands(node)).len() as i64))
+    // The subcommands of a container are adjacent.
+    let is_same =
+        |one: &CommandInfo, next: &CommandInfo| one.top_level_name() == next.top_level_name();
+    Ok(Reply::Int(enabled_commands(node).chunk_by(is_same).count() as i64))
 }
 
 fn command_docs(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
@@ -328,7 +339,7 @@ fn command_docs(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> Loca
 
 /// Returns the COMMAND DOCS reply. Does not require a running server.
 pub fn docs() -> Reply<'static> {
-    docs_reply(&all(), &[])
+    docs_reply(&ALL, &[])
 }
 
 fn docs_reply(all: &[CommandInfo], argv: &[&[u8]]) -> Reply<'static> {
@@ -479,7 +490,7 @@ mod tests {
     /// A lookup must not rebuild the command list for each name.
     #[test]
     fn lookups_use_the_given_command_list() {
-        let all = all();
+        let all = describe_all();
         assert!(
             all.is_sorted_by(|one, other| one.name < other.name),
             "binary search needs sorted names"

@@ -1,5 +1,7 @@
 //! Commands that inspect or change the current connection.
 
+use std::collections::BTreeSet;
+
 use steadfast_core::acl::DEFAULT;
 use steadfast_core::base::error::{Code, ReplyError};
 use steadfast_core::base::number::parse_int;
@@ -255,16 +257,21 @@ fn client_list(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) ->
     let clients = &node.front.clients;
     let filter = parse_list_filter(&argv[2..])?;
     let mut lines = String::new();
-    for client in clients.iter() {
+    let candidates: Vec<_> = match &filter {
+        ClientListFilter::Ids(ids) => {
+            ids.iter().filter_map(|id| clients.get(u64::try_from(*id).ok()?)).collect()
+        }
+        _ => clients.iter().collect(),
+    };
+    for client in candidates {
         // The caller's own session is already borrowed.
         let other = client.session.try_borrow();
         let session = other.as_deref().unwrap_or(session);
         let is_listed = match &filter {
-            ClientListFilter::All => true,
+            ClientListFilter::All | ClientListFilter::Ids(_) => true,
             ClientListFilter::Type(kind) => {
                 kind.matches(!clients.subscriptions(node.machine(), session).is_empty())
             }
-            ClientListFilter::Ids(ids) => ids.contains(&(session.id as i64)),
         };
         if is_listed {
             lines += &clients.describe(&node.front.env, node.machine(), session);
@@ -277,7 +284,7 @@ fn client_list(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) ->
 enum ClientListFilter {
     All,
     Type(ClientType),
-    Ids(Vec<i64>),
+    Ids(BTreeSet<i64>),
 }
 
 /// Parses the optional TYPE or ID filter.
@@ -286,7 +293,7 @@ fn parse_list_filter(filter: &[&[u8]]) -> Result<ClientListFilter> {
     match (kind.to_ascii_uppercase().as_slice(), args) {
         (b"TYPE", [name]) => parse_client_type(name).map(ClientListFilter::Type),
         (b"ID", [_, ..]) => {
-            let ids: Option<Vec<i64>> = args.iter().map(|arg| parse_int(arg)).collect();
+            let ids: Option<BTreeSet<i64>> = args.iter().map(|arg| parse_int(arg)).collect();
             ids.map(ClientListFilter::Ids).ok_or(ReplyError::from_static("ERR Invalid client ID"))
         }
         _ => Err(ReplyError::SYNTAX),

@@ -100,8 +100,8 @@ fn lolwut(_: &mut Session, _: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::Verbatim(text.into_bytes().into()))
 }
 
-fn doctor(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let memory = MemoryInfo::of(node.view(), Some(&*session), &node.front.env.process().usage());
+fn doctor(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let memory = MemoryInfo::of(node.view(), &node.front.env.process().usage());
     let clients = node.front.clients.count().max(1) as u64;
     let findings = [
         (
@@ -143,8 +143,8 @@ fn purge(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::Ok)
 }
 
-fn stats(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
-    let memory = MemoryInfo::of(node.view(), Some(&*session), &node.front.env.process().usage());
+fn stats(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
+    let memory = MemoryInfo::of(node.view(), &node.front.env.process().usage());
     let name = |name: &'static str| Reply::bulk(name.as_bytes());
     let int = |number: u64| Reply::Int(number as i64);
     let percent = |part: u64, whole: u64| Reply::Double(part as f64 * 100.0 / whole.max(1) as f64);

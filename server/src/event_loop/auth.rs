@@ -96,7 +96,7 @@ impl EventLoop {
     fn drop_revoked_reads(&self, name: &[u8], user: &User, changed: UnixMillis) {
         let is_revoked =
             |read: &WaitingRead| read.login.name() == name && read.login.was_revoked(user, changed);
-        for client in self.front.clients.iter() {
+        for client in self.front.clients.past_and_present_of(name) {
             if client.replies.borrow().has_read(is_revoked) {
                 client.disconnect();
             }
@@ -109,7 +109,7 @@ impl EventLoop {
         let permits = |user: &User, argv: &[&[u8]]| {
             find(argv).is_ok_and(|found| user.check(&found.acl_request(argv)).is_ok())
         };
-        for client in self.front.clients.iter() {
+        for client in self.front.clients.past_and_present_of(name) {
             let session = client.session.borrow();
             let is_revoked = [&session.monitor_login, &session.tracking_login]
                 .into_iter()
@@ -123,7 +123,8 @@ impl EventLoop {
     }
 
     fn clients_of<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a Client> {
-        let clients = self.front.clients.iter().map(|client| &**client);
+        let clients =
+            self.front.clients.past_and_present_of(name).into_iter().map(|client| &**client);
         clients.filter(move |client| client.session.borrow().login.name() == name)
     }
 

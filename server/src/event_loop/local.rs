@@ -131,7 +131,11 @@ impl EventLoop {
                 entry::push_command(batch, id, latest, 0, &args);
             });
         });
-        client.replies.borrow_mut().stall(); // later commands must see this change
+        if request.flags().contains(Flags::CHANGES_USERS) {
+            client.replies.borrow_mut().begin_changing_users();
+        } else {
+            client.replies.borrow_mut().stall(); // later commands must see this change
+        }
     }
 
     fn run_plain(

@@ -43,7 +43,7 @@ impl EventLoop {
         self.connections_checked_at = now;
         self.front.stats.activity.sync_wall_clock(now, self.front.env.wall_ms());
         let timeout = Some(self.config().timeout).filter(|timeout| !timeout.is_zero());
-        self.front.clients.iter().for_each(|client| client.check_idle(now, timeout));
+        self.front.clients.check_all(now, timeout);
         self.front.cursors.expire(now);
         self.front.enforce_output_limits(self.machine());
         debug_assert!(

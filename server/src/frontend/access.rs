@@ -131,6 +131,7 @@ impl<'a> Access<'a> {
             return Err(WRONG_PASSWORD);
         }
         session.login = Login::with_password(name, hash, self.log_time());
+        self.clients.record_login(session);
         Ok(())
     }
 

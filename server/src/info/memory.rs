@@ -4,7 +4,6 @@
 
 use super::NodeView;
 use super::{InfoValue, SectionContext, SectionFields, human_bytes};
-use crate::client::session::Session;
 use crate::ports::ProcessUsage;
 
 /// Memory statistics, in bytes unless noted otherwise.
@@ -35,7 +34,7 @@ pub(crate) struct MemoryInfo {
 }
 
 impl MemoryInfo {
-    pub(crate) fn of(node: NodeView<'_>, session: Option<&Session>, usage: &ProcessUsage) -> Self {
+    pub(crate) fn of(node: NodeView<'_>, usage: &ProcessUsage) -> Self {
         let machine = node.machine();
         let (counted, stats) = (machine.used_bytes(), machine.memory_stats());
         // Monitoring tools divide by `used_memory` and compare other values with it, so report at
@@ -49,7 +48,7 @@ impl MemoryInfo {
             scripts: stats.script_bytes,
             libraries: stats.library_bytes,
             lua: node.sandbox.memory_bytes() as u64,
-            clients: node.connections(session).bytes as u64,
+            clients: node.front.clients.budget().held_by_connections() as u64,
             resident: usage.resident_bytes,
             startup: node.front.stats.samples().startup_bytes,
             total: usage.total_bytes,
@@ -95,8 +94,7 @@ fn percent(part: u64, whole: u64) -> InfoValue {
 }
 
 pub(super) fn memory(context: SectionContext<'_>, out: &mut SectionFields) {
-    let SectionContext { node, session, .. } = context;
-    let memory = MemoryInfo::of(node, session, context.usage());
+    let (node, memory) = (context.node, MemoryInfo::of(context.node, context.usage()));
     out.put_bytes("used_memory", memory.used);
     out.put_bytes("used_memory_rss", memory.resident);
     out.put_bytes("used_memory_peak", memory.peak);

@@ -15,6 +15,7 @@ pub(crate) mod status;
 pub(crate) mod topology;
 mod view;
 
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::fmt::{self, Write};
@@ -59,7 +60,7 @@ impl SectionFields {
     /// Adds a byte count and its `_human` variant, as Redis does.
     fn put_bytes(&mut self, name: &'static str, bytes: u64) {
         self.put(name, bytes);
-        self.put(format!("{name}_human"), human_bytes(bytes));
+        self.put([name, "_human"].concat(), human_bytes(bytes));
     }
 }
 
@@ -105,11 +106,13 @@ impl fmt::Display for InfoValue {
             Self::Int(number) => number.fmt(f),
             Self::Float(number, digits) => write!(f, "{number:.digits$}"),
             // A line break in a setting would add a field to INFO, and so a label to the metrics.
-            Self::Text(text) => f.write_str(&text.replace(['\r', '\n'], " ")),
-            Self::Parts(parts) => {
-                let parts = parts.iter().map(|(name, value)| format!("{name}={value}"));
-                f.write_str(&parts.collect::<Vec<_>>().join(","))
+            Self::Text(text) if text.contains(['\r', '\n']) => {
+                f.write_str(&text.replace(['\r', '\n'], " "))
             }
+            Self::Text(text) => f.write_str(text),
+            Self::Parts(parts) => parts.iter().enumerate().try_for_each(|(at, (name, value))| {
+                write!(f, "{}{name}={value}", if at == 0 { "" } else { "," })
+            }),
         }
     }
 }
@@ -202,7 +205,7 @@ pub(crate) fn fields(
     });
     selected
         .map(|(name, _, render)| {
-            let mut fields = SectionFields::default();
+            let mut fields = SectionFields(Vec::with_capacity(64));
             render(SectionContext { node, session, usage: &usage }, &mut fields);
             (*name, fields.0)
         })
@@ -211,14 +214,17 @@ pub(crate) fn fields(
 
 /// Returns the text of the INFO reply for the requested sections.
 pub(crate) fn sections(node: NodeView<'_>, session: Option<&Session>, names: &[&[u8]]) -> String {
-    let mut out = String::new();
+    let mut out = String::with_capacity(4 << 10);
     for (name, fields) in fields(node, session, names) {
-        let separator = if out.is_empty() { "" } else { "\r\n" };
-        let mut line = |text: fmt::Arguments<'_>| {
-            out.write_fmt(text).expect("writing to a string does not fail");
-        };
-        line(format_args!("{separator}# {name}\r\n"));
-        fields.iter().for_each(|field| line(format_args!("{}:{}\r\n", field.name, field.value)));
+        out.extend([if out.is_empty() { "# " } else { "\r\n# " }, name, "\r\n"]);
+        for InfoField { name, value } in fields {
+            out.extend([&name, ":"]);
+            match value {
+                InfoValue::Int(number) => out.push_str(number.format_into(&mut NumBuffer::new())),
+                value => write!(out, "{value}").expect("writing to a string does not fail"),
+            }
+            out.push_str("\r\n");
+        }
     }
     out
 }

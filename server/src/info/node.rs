@@ -58,19 +58,18 @@ pub(super) fn server(context: SectionContext<'_>, out: &mut SectionFields) {
     }
 }
 
-pub(super) fn clients(
-    SectionContext { node, session, .. }: SectionContext<'_>,
-    out: &mut SectionFields,
-) {
-    let (all, stats) = (node.connections(session), node.machine().memory_stats());
-    out.put("connected_clients", node.front.clients.count());
+pub(super) fn clients(SectionContext { node, .. }: SectionContext<'_>, out: &mut SectionFields) {
+    let (clients, stats) = (&node.front.clients, node.machine().memory_stats());
+    let (all, (input_max, output_max)) = (clients.totals(), clients.largest_buffers());
+    let subscribers = node.machine().subscriptions().subscriber_count(clients.node());
+    out.put("connected_clients", clients.count());
     out.put("cluster_connections", 0);
     out.put("maxclients", node.config().maxclients);
-    out.put("client_recent_max_input_buffer", all.input_max);
-    out.put("client_recent_max_output_buffer", all.output_max);
+    out.put("client_recent_max_input_buffer", input_max);
+    out.put("client_recent_max_output_buffer", output_max);
     out.put("blocked_clients", node.blocked_count());
     out.put("tracking_clients", node.front.tracking.client_count());
-    out.put("pubsub_clients", all.subscribers);
+    out.put("pubsub_clients", subscribers + all.sentinel_subscribers);
     out.put("watching_clients", all.watching);
     out.put("clients_in_timeout_table", stats.timed_requests);
     out.put("total_watched_keys", all.watched_keys);

@@ -6,7 +6,6 @@ use steadfast_core::base::stamp::UnixMillis;
 use steadfast_core::machine::StateMachine;
 use steadfast_replication::api::Status;
 
-use crate::client::session::{ConnectionStats, Session};
 use crate::config::Config;
 use crate::frontend::{Access, Frontend};
 use crate::replica::sandbox::LuaSandbox;
@@ -61,19 +60,5 @@ impl<'a> NodeView<'a> {
         self.replica.blocked_count()
             + self.deferred_commands.blocked_count()
             + self.front.clients.paused_count()
-    }
-
-    /// Returns totals over all connections. `caller` is the session of the running command. It must
-    /// be passed in because it is already borrowed.
-    pub(super) fn connections(self, caller: Option<&Session>) -> ConnectionStats {
-        let Frontend { env, clients, .. } = self.front;
-        let (now, mut all) = (env.now(), ConnectionStats::default());
-        for client in clients.iter() {
-            let other = client.session.try_borrow();
-            if let Some(session) = other.as_deref().ok().or(caller) {
-                all.add(session, clients.subscriptions(self.machine(), session), client.usage(now));
-            }
-        }
-        all
     }
 }

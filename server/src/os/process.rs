@@ -1,6 +1,6 @@
 //! Process statistics and control.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -20,13 +20,16 @@ pub struct SystemProcess {
     credentials: Option<Credentials>,
     file_report: Arc<Mutex<FileReport>>,
     cpu_quota: RefCell<CpuQuota>,
+    usage: platform::UsageReader,
+    /// The name of the system, and the path of the program.
+    names: OnceCell<(String, String)>,
 }
 
 impl SystemProcess {
     /// Returns the process of a node that uses these TLS credentials. Another thread updates
     /// `file_report`.
     pub fn new(credentials: Credentials, file_report: Arc<Mutex<FileReport>>) -> Self {
-        Self { credentials: Some(credentials), file_report, cpu_quota: RefCell::default() }
+        Self { credentials: Some(credentials), file_report, ..Self::default() }
     }
 }
 
@@ -35,14 +38,12 @@ const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Process for SystemProcess {
     fn usage(&self) -> ProcessUsage {
-        let path = std::env::current_exe().unwrap_or_default();
-        let system = uname();
-        let parts = [system.sysname(), system.release(), system.machine()];
-        ProcessUsage {
-            system: parts.map(|part| part.to_string_lossy().into_owned()).join(" "),
-            executable: path.display().to_string(),
-            ..platform::resource_usage()
-        }
+        let (system, executable) = self.names.get_or_init(|| {
+            let (system, path) = (uname(), std::env::current_exe().unwrap_or_default());
+            let parts = [system.sysname(), system.release(), system.machine()];
+            (parts.map(|part| part.to_string_lossy()).join(" "), path.display().to_string())
+        });
+        ProcessUsage { system: system.clone(), executable: executable.clone(), ..self.usage.read() }
     }
 
     fn take_longest_sync(&self) -> Duration {

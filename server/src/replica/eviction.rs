@@ -105,8 +105,7 @@ impl Evictor {
     }
 
     fn bytes_ahead(Replica { machine, .. }: &Replica) -> u64 {
-        let keys: usize = machine.databases_in_use().map(|db| machine.key_count(db)).sum();
-        let key_bytes = machine.used_bytes() / keys.max(1) as u64;
+        let key_bytes = machine.used_bytes() / machine.total_key_count().max(1) as u64;
         (AHEAD_KEYS * key_bytes).min(machine.candidate_bytes() / AHEAD_DIVISOR)
     }
 

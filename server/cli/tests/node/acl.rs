@@ -550,3 +550,22 @@ fn oversized_rules_are_rejected_early() {
     let error = node.client().call_error(&["ACL", "SETUSER", "big", &"x".repeat(17 << 20)]);
     assert!(error.starts_with("ERR the ACL rules are too long"), "{error:.100}");
 }
+
+/// Changes of users in a pipeline share a batch, but each needs the permission that the earlier ones have left.
+#[test]
+fn pipeline_cannot_outrun_its_own_revocation() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let (mut observer, mut admin) = (node.client(), node.client());
+    assert_replies(
+        &mut admin,
+        &[("ACL SETUSER admin on >word +@all", "+OK"), ("AUTH admin word", "+OK")],
+    );
+    let pipeline = b"ACL SETUSER a on\r\nACL SETUSER admin -acl\r\nACL SETUSER b on\r\nACL SETUSER admin +acl\r\n";
+    admin.send_raw(pipeline).expect("send the pipeline");
+    for expected in ["+OK", "+OK", "-NOPERM", "-NOPERM"] {
+        let reply = show(&admin.receive().expect("the connection is open"));
+        assert!(reply.starts_with(expected), "{reply}");
+    }
+    assert_eq!(query(&mut observer, "ACL USERS").replace('"', ""), "[a admin default]");
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use steadfast_core::base::reply::Reply;
 
-use crate::harness::{Client, Node, TempDir, wait_for};
+use crate::harness::{Client, Node, TempDir, query, wait_for};
 use crate::reference::{Server, test_on_node_and_redis};
 
 /// Sections and fields of Redis 7.0.15, in order.
@@ -277,3 +277,26 @@ test_on_node_and_redis!(
     arguments_select_sections,
     commands_are_counted,
 );
+
+/// These counts are kept up to date, not computed from the connections.
+#[test]
+fn client_counts_follow_the_connections() {
+    let dir = TempDir::new();
+    let node = Node::start(dir.path(), &[]);
+    let fields = ["pubsub_clients", "tracking_clients", "watching_clients", "total_watched_keys"];
+    let expect = |counts: [&str; 4]| {
+        let actual = || fields.map(|field| node.info(field).expect("the field exists"));
+        wait_for("the counts are right", || (actual() == counts).then_some(()));
+    };
+    let mut clients = [node.client(), node.client(), node.client()];
+    for (client, line) in clients.iter_mut().zip(["SUBSCRIBE a", "CLIENT TRACKING ON", "WATCH a b"])
+    {
+        query(client, line);
+    }
+    expect(["1", "1", "1", "2"]);
+    query(&mut clients[2], "UNWATCH");
+    query(&mut clients[1], "RESET");
+    expect(["1", "0", "0", "0"]);
+    drop(clients);
+    expect(["0", "0", "0", "0"]);
+}

@@ -168,6 +168,13 @@ impl Budget {
         self.usable.get()
     }
 
+    /// Returns the sum of the charges of all connections.
+    pub(crate) fn held_by_connections(&self) -> usize {
+        let shared =
+            [&self.queue_bytes, &self.tracking_bytes, &self.link_bytes, &self.search_bytes];
+        self.used.iter().map(Cell::get).sum::<usize>() - shared.map(Cell::get).iter().sum::<usize>()
+    }
+
     /// Returns the bytes that are not yet charged.
     pub(crate) fn available(&self) -> usize {
         self.limit().saturating_sub(self.used())

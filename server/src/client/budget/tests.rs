@@ -22,6 +22,7 @@ fn budget<const N: usize>(data_capacity: u64) -> (Rc<Budget>, [Rc<Client>; N]) {
         let client = Rc::new(Client::new(
             Session::new(id, endpoints, Login::internal(), 0),
             Account::new(&budget, id, 0),
+            Rc::default(),
         ));
         budget.register(&client);
         client

@@ -91,6 +91,8 @@ bitflags::bitflags! {
         /// The task was woken and has not run since. This avoids an atomic operation for each reply
         /// of a pipeline.
         const WOKEN = 1 << 12;
+        /// A user has been changed since the queue was last empty.
+        const CHANGING_USERS = 1 << 14;
         /// A read has been queued since reads were last logged with a write.
         const HAS_NEW_READ = 1 << 15;
     }
@@ -222,6 +224,15 @@ impl ReplyQueue {
     /// Returns true if a subscription change is in flight.
     pub(crate) fn is_subscribing(&self) -> bool {
         self.has_flag(QueueFlags::SUBSCRIBING)
+    }
+
+    pub(crate) fn begin_changing_users(&mut self) {
+        self.state.insert(QueueFlags::CHANGING_USERS);
+    }
+
+    /// Returns true if a change to a user may be in flight.
+    pub(crate) fn is_changing_users(&self) -> bool {
+        self.has_flag(QueueFlags::CHANGING_USERS)
     }
 
     /// Returns true if a search may be among the outstanding requests.
@@ -490,8 +501,8 @@ impl ReplyQueue {
                 self.pending + self.reads + self.read_bytes + self.held_bytes == 0,
                 "each slot is filled exactly once, so all counters of an empty queue are zero"
             );
-            self.state
-                .remove(QueueFlags::STALLED | QueueFlags::SUBSCRIBING | QueueFlags::SEARCHING);
+            self.state.remove(QueueFlags::STALLED | QueueFlags::CHANGING_USERS);
+            self.state.remove(QueueFlags::SUBSCRIBING | QueueFlags::SEARCHING);
             self.request_bytes = 0;
             self.tracked.clear();
         }

@@ -1,23 +1,21 @@
 //! The clock, file identity and resource usage on Linux.
 
-use std::os::unix::fs::MetadataExt;
+use std::cell::OnceCell;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 use rustix::event::PollFlags;
 use rustix::fs::{
     AtFlags, CWD, IFlags, StatxFlags, ioctl_getflags, ioctl_setflags, major, minor, statx,
 };
-use rustix::param::{clock_ticks_per_second, page_size};
+use rustix::param::page_size;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::ports::ProcessUsage;
-
-/// Field positions in a `stat` file (proc(5)), counted after the process name.
-const USER_TIME: usize = 11;
-const SYSTEM_TIME: usize = 12;
-const RESIDENT_PAGES: usize = 21;
 
 /// The event of a socket whose peer has closed its side.
 pub(in crate::os) const PEER_CLOSED: PollFlags = PollFlags::RDHUP;
@@ -65,38 +63,42 @@ pub(in crate::os) fn disable_copy_on_write(file: &fs::File) {
     let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
 }
 
-/// Returns the memory sizes and CPU times. `main_cpu` is that of the calling thread.
-pub(in crate::os) fn resource_usage() -> ProcessUsage {
-    let process = ProcStat::read("/proc/self/stat");
-    ProcessUsage {
-        resident_bytes: process.number(RESIDENT_PAGES) * page_size() as u64,
-        total_bytes: total_memory(),
-        cpu: process.times(),
-        main_cpu: ProcStat::read("/proc/thread-self/stat").times(),
-        ..ProcessUsage::default()
+/// Reads the resource usage of the process that has first used it. Monitoring asks often, so it keeps
+/// what is expensive to find.
+#[derive(Default)]
+pub(in crate::os) struct UsageReader {
+    /// The file `statm` (proc(5)), and the memory of the machine.
+    opened: OnceCell<(Option<fs::File>, u64)>,
+}
+
+impl UsageReader {
+    /// Returns the memory sizes, which are 0 without `/proc`, and the CPU times. `main_cpu` is that of
+    /// the calling thread.
+    pub(in crate::os) fn read(&self) -> ProcessUsage {
+        let open = || (fs::File::open("/proc/self/statm").ok(), total_memory());
+        let (statm, total_bytes) = self.opened.get_or_init(open);
+        ProcessUsage {
+            resident_bytes: statm.as_ref().and_then(resident_pages).unwrap_or(0)
+                * page_size() as u64,
+            total_bytes: *total_bytes,
+            cpu: cpu_times(UsageWho::RUSAGE_SELF),
+            main_cpu: cpu_times(UsageWho::RUSAGE_THREAD),
+            ..ProcessUsage::default()
+        }
     }
 }
 
-/// The fields of a `stat` file after the process name, which may contain any character. All are 0
-/// without `/proc`.
-struct ProcStat(Vec<u64>);
+fn resident_pages(statm: &fs::File) -> Option<u64> {
+    let mut text = [0; 128];
+    let length = statm.read_at(&mut text, 0).ok()?;
+    str::from_utf8(&text[..length]).ok()?.split(' ').nth(1)?.parse().ok()
+}
 
-impl ProcStat {
-    fn read(path: &str) -> Self {
-        let text = fs::read_to_string(path).unwrap_or_default();
-        let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields);
-        Self(fields.split_ascii_whitespace().map(|field| field.parse().unwrap_or(0)).collect())
-    }
-
-    fn number(&self, index: usize) -> u64 {
-        self.0.get(index).copied().unwrap_or(0)
-    }
-
-    fn times(&self) -> (Duration, Duration) {
-        let ticks = clock_ticks_per_second().max(1);
-        let time = |index| Duration::from_millis(self.number(index) * 1000 / ticks);
-        (time(USER_TIME), time(SYSTEM_TIME))
-    }
+fn cpu_times(who: UsageWho) -> (Duration, Duration) {
+    let usage = getrusage(who).expect("the argument is valid");
+    [usage.user_time(), usage.system_time()]
+        .map(|time| Duration::from_micros(time.num_microseconds() as u64))
+        .into()
 }
 
 fn total_memory() -> u64 {

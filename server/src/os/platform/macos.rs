@@ -55,9 +55,20 @@ pub(in crate::os) fn creation_id(path: &Path) -> io::Result<Option<u128>> {
     Ok(created.map(|at| at.as_nanos() ^ u128::from(metadata.ino().reverse_bits())))
 }
 
+/// Reads the resource usage of the process.
+#[derive(Default)]
+pub(in crate::os) struct UsageReader;
+
+impl UsageReader {
+    #[allow(clippy::unused_self)] // the signature is the same on all platforms
+    pub(in crate::os) fn read(&self) -> ProcessUsage {
+        resource_usage()
+    }
+}
+
 /// Returns the memory sizes and CPU times, with 0 for any that cannot be read. `main_cpu` is that of
 /// the calling thread, and all of it counts as user time.
-pub(in crate::os) fn resource_usage() -> ProcessUsage {
+fn resource_usage() -> ProcessUsage {
     // SAFETY: both structures hold only integers, and each call writes at most one structure.
     let (task, usage, pages) = unsafe {
         let (mut task, mut usage) = mem::zeroed::<(libc::proc_taskinfo, libc::rusage)>();

@@ -7,11 +7,11 @@ mod macos;
 
 #[cfg(target_os = "linux")]
 pub(super) use linux::{
-    PEER_CLOSED, boot_id, creation_id, disable_copy_on_write, mount_id, resource_usage,
+    PEER_CLOSED, UsageReader, boot_id, creation_id, disable_copy_on_write, mount_id,
     time_since_boot,
 };
 #[cfg(target_os = "macos")]
 pub(super) use macos::{
-    PEER_CLOSED, boot_id, creation_id, disable_copy_on_write, mount_id, resource_usage,
+    PEER_CLOSED, UsageReader, boot_id, creation_id, disable_copy_on_write, mount_id,
     time_since_boot,
 };
