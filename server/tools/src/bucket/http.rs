@@ -1,6 +1,7 @@
 //! Reads the `AWS_*` variables, and sends signed requests with timeouts and retries.
 
 use std::io::{self, Read};
+use std::iter::repeat_n;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,9 +10,10 @@ use steadfast_server::os::ServerVerifier;
 use ureq::http::{Request, Response};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
-use ureq::{Agent, AsSendBody, Body};
+use ureq::{Agent, AsSendBody, Body, Proxy};
 
 use super::tls::HttpsConnector;
+use super::xml::error_details;
 
 /// The number of requests that a download has in flight.
 pub(super) const CONNECTIONS_MAX: usize = 16;
@@ -19,9 +21,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a connection may transfer nothing. A slow transfer has no time limit.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSES_MS: [u64; 3] = [100, 500, 2000];
+/// How often a request is repeated after those pauses, if the server asks its clients to slow down.
+const SLOW_DOWN_RETRIES: usize = 12;
+const SLOW_DOWN_PAUSE_MS: u64 = 5000;
+/// A larger body is announced first. A server that refuses it closes the connection, and its reason would
+/// be lost while the body is being sent.
+const UNANNOUNCED_BYTES_MAX: u64 = 64 << 10;
 const SIGNATURE_LIFETIME: Duration = Duration::from_mins(15);
 const BUFFER_BYTES: usize = 64 << 10;
-const ERROR_BYTES_MAX: u64 = 4096;
+const ERROR_BYTES_MAX: u64 = 64 << 10;
 
 /// The connections to one bucket.
 pub(super) struct Client {
@@ -59,6 +67,18 @@ fn verifier() -> io::Result<ServerVerifier> {
     ServerVerifier::new(found.certs, true).ok_or_else(|| io::Error::other(text))
 }
 
+/// Chooses the proxy by the scheme of the server, as curl does. `ureq` takes the first variable that is set.
+fn proxy_for(bucket: &Bucket) -> io::Result<Option<Proxy>> {
+    let url = bucket.base_url();
+    let own = format!("{}_proxy", url.scheme());
+    let server = url.as_str().parse().map_err(io::Error::other)?;
+    let is_exempt = Proxy::try_from_env().is_some_and(|any| any.is_no_proxy(&server));
+    let proxy =
+        variable(&[&own, &own.to_uppercase(), "all_proxy", "ALL_PROXY"]).filter(|_| !is_exempt);
+    let invalid = |_| io::Error::other(format!("{own} or all_proxy is not a valid URL"));
+    proxy.map(|proxy| Proxy::new(&proxy).map_err(invalid)).transpose()
+}
+
 impl Client {
     /// Configures a client for the bucket with this name. Sends no request.
     pub(super) fn from_environment(name: &str) -> io::Result<Self> {
@@ -73,6 +93,7 @@ impl Client {
         let config = Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
+            .proxy(proxy_for(&bucket)?)
             .max_idle_connections(CONNECTIONS_MAX)
             .max_idle_connections_per_host(CONNECTIONS_MAX)
             .input_buffer_size(BUFFER_BYTES)
@@ -103,6 +124,11 @@ impl Client {
         for (name, value) in headers {
             action.headers_mut().insert(*name, value.clone());
             request = request.header(*name, value);
+            if *name == "content-length"
+                && value.parse().is_ok_and(|it: u64| it > UNANNOUNCED_BYTES_MAX)
+            {
+                request = request.header("expect", "100-continue"); // not signed, because proxies drop it
+            }
         }
         let request = request.uri(action.sign(SIGNATURE_LIFETIME).as_str()).body(body);
         match self.agent.run(request.map_err(io::Error::other)?) {
@@ -124,11 +150,12 @@ impl Client {
         let (status, mut xml) = (response.status(), String::new());
         // The status is enough if the body cannot be read.
         let _ = response.into_body().into_reader().take(ERROR_BYTES_MAX).read_to_string(&mut xml);
-        // The other elements may repeat the request, with its session token.
-        let element = |name| Some(xml.split_once(name)?.1.split_once('<')?.0.trim_end_matches('.'));
-        let details = ["<Code>", "<Message>"].into_iter().filter_map(element);
-        let details: String = details.flat_map(|text| [": ", text]).collect();
+        let details = error_details(&xml);
         let (kind, advice) = match status.as_u16() {
+            _ if details.starts_with(": ExpiredToken") => (
+                io::ErrorKind::PermissionDenied,
+                ". Start this tool again with a new AWS_SESSION_TOKEN, or with a key that does not expire",
+            ),
             401 | 403 if self.credentials.is_none() => (
                 io::ErrorKind::PermissionDenied,
                 ". Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
@@ -140,6 +167,7 @@ impl Client {
             300..=399 => (io::ErrorKind::InvalidInput, ". Check AWS_REGION and AWS_ENDPOINT_URL"),
             404 => (io::ErrorKind::InvalidInput, ". Check the URL"),
             412 => (io::ErrorKind::AlreadyExists, ". The object already exists"),
+            429 | 503 => (io::ErrorKind::ResourceBusy, ""),
             501 => (io::ErrorKind::Unsupported, ""),
             _ => (io::ErrorKind::Other, ""),
         };
@@ -147,19 +175,24 @@ impl Client {
     }
 }
 
-/// Repeats `request` a few times, unless its error is permanent.
+/// Repeats `request` unless its error is permanent: for a few seconds, or for a minute if the server is busy.
 pub(super) fn with_retries<T>(mut request: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    use io::ErrorKind::{AlreadyExists, InvalidInput, PermissionDenied, Unsupported};
-    let permanent = [AlreadyExists, InvalidInput, PermissionDenied, Unsupported];
-    for pause_ms in RETRY_PAUSES_MS {
-        match request() {
-            Err(error) if !permanent.contains(&error.kind()) => {
-                std::thread::sleep(Duration::from_millis(pause_ms));
-            }
-            result => return result,
-        }
+    use io::ErrorKind::{AlreadyExists, InvalidInput, PermissionDenied, ResourceBusy, Unsupported};
+    let mut pauses = RETRY_PAUSES_MS.into_iter();
+    let mut long_pauses = repeat_n(SLOW_DOWN_PAUSE_MS, SLOW_DOWN_RETRIES);
+    loop {
+        let result = request();
+        let pause_ms = match result.as_ref().map_err(io::Error::kind) {
+            Ok(_) | Err(AlreadyExists | InvalidInput | PermissionDenied | Unsupported) => None,
+            Err(ResourceBusy) => pauses.next().or_else(|| long_pauses.next()),
+            Err(_) => pauses.next(),
+        };
+        let Some(pause_ms) = pause_ms else { return result };
+        // Parallel downloads must not all come back at once.
+        std::thread::sleep(Duration::from_millis(fastrand::u64(
+            pause_ms * 3 / 4..=pause_ms * 5 / 4,
+        )));
     }
-    request()
 }
 
 /// Reads the body of a response, up to the HTTP client's limit of 10 MB.

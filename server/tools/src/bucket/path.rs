@@ -5,17 +5,18 @@ use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use md5::{Digest, Md5};
 use rusty_s3::S3Action;
-use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, ListObjectsV2};
 use steadfast_server::os::TempFile;
 use ureq::SendBody;
 
 use super::http::{Client, text_of, with_retries};
+use super::xml::{self, invalid_reply};
 use crate::paths::split_bucket_url;
 use crate::progress::{Progress, Unit};
 
@@ -76,7 +77,9 @@ impl BucketPath {
 
     /// Lists the names in this folder that sort after `name`.
     pub(super) fn list_after(&self, name: Option<&str>) -> io::Result<Listing> {
-        self.list_prefix(&self.join("").key, name)
+        let mut listing = self.list_prefix(&self.join("").key, name)?;
+        listing.objects.remove(""); // web consoles create a folder as an empty object
+        Ok(listing)
     }
 
     /// Returns the size of this object, or `None` if there is no such object.
@@ -95,18 +98,14 @@ impl BucketPath {
         let name = |key: &str| Some(key.strip_prefix(prefix)?.to_owned());
         let (mut listing, mut next) = (Listing::default(), action.clone());
         loop {
-            let page = with_retries(|| {
-                let xml = text_of(self.client.send(next.clone(), &[], ())?)?;
-                ListObjectsV2::parse_response(&xml).map_err(invalid_reply)
-            });
+            let page =
+                with_retries(|| xml::page(&text_of(self.client.send(next.clone(), &[], ())?)?));
             let page =
                 page.map_err(|error| io::Error::other(format!("cannot list {self}: {error}")))?;
-            let (objects, folders) = (page.contents.iter(), page.common_prefixes.iter());
-            listing
-                .objects
-                .extend(objects.filter_map(|it| Some((name(&it.key)?, it.size.unwrap_or(0)))));
-            listing.folders.extend(folders.filter_map(|it| name(it.prefix.trim_end_matches('/'))));
-            let Some(token) = page.next_continuation_token else { return Ok(listing) };
+            let (objects, folders) = (page.objects.iter(), page.prefixes.iter());
+            listing.objects.extend(objects.filter_map(|(key, size)| Some((name(key)?, *size))));
+            listing.folders.extend(folders.filter_map(|it| name(it.trim_end_matches('/'))));
+            let Some(token) = page.next else { return Ok(listing) };
             next = action.clone();
             next.with_continuation_token(token);
         }
@@ -119,25 +118,37 @@ impl BucketPath {
         mut range: Range<u64>,
         write: &mut dyn FnMut(&[u8], u64) -> io::Result<()>,
     ) -> io::Result<()> {
-        if range.is_empty() {
-            return Ok(());
+        while !range.is_empty() {
+            let start = range.start;
+            // An attempt that has got further starts the count of retries anew.
+            let read = with_retries(|| {
+                self.read_once(&mut range, write)
+                    .or_else(|it| (range.start > start).then_some(()).ok_or(it))
+            });
+            read.map_err(|error| io::Error::other(format!("cannot download {self}: {error}")))?;
         }
-        let read = with_retries(|| {
-            let action = self.client.bucket().get_object(self.client.credentials(), &self.key);
-            let header = ("range", format!("bytes={}-{}", range.start, range.end - 1));
-            let response = self.client.send(action, &[header], ())?;
-            if range.start > 0 && !response.headers().contains_key("content-range") {
-                return Err(invalid_reply("it ignores the requested range"));
-            }
-            let mut body = response.into_body().into_reader();
-            for_each_chunk(&mut body, range.end - range.start, &mut |chunk| {
-                write(chunk, range.start).map(|()| range.start += chunk.len() as u64)
-            })?;
-            // The connection is reused only if the reader has seen the end of the body.
-            let _ = body.read(&mut [0]);
-            Ok(())
-        });
-        read.map_err(|error| io::Error::other(format!("cannot download {self}: {error}")))
+        Ok(())
+    }
+
+    /// Removes from `range` what it has passed to `write`.
+    fn read_once(
+        &self,
+        range: &mut Range<u64>,
+        write: &mut dyn FnMut(&[u8], u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let action = self.client.bucket().get_object(self.client.credentials(), &self.key);
+        let header = ("range", format!("bytes={}-{}", range.start, range.end - 1));
+        let response = self.client.send(action, &[header], ())?;
+        if range.start > 0 && !response.headers().contains_key("content-range") {
+            return Err(invalid_reply("it ignores the requested range"));
+        }
+        let mut body = response.into_body().into_reader();
+        for_each_chunk(&mut body, range.end - range.start, &mut |chunk| {
+            write(chunk, range.start).map(|()| range.start += chunk.len() as u64)
+        })?;
+        // The connection is reused only if the reader has seen the end of the body.
+        let _ = body.read(&mut [0]);
+        Ok(())
     }
 
     /// Copies this object, which has `size` bytes, to a temporary file.
@@ -158,6 +169,27 @@ impl BucketPath {
 
     /// Stores `file` as this object, which appears only once it is complete.
     pub(crate) fn upload(&self, file: &TempFile, if_exists: IfExists) -> io::Result<()> {
+        use io::ErrorKind::{AlreadyExists, InvalidInput};
+        // If only a reply was lost, the next attempt finds the object, or no longer finds its upload.
+        self.store(file, if_exists).or_else(|error| {
+            let may_be_stored = matches!(error.kind(), AlreadyExists | InvalidInput);
+            if may_be_stored && self.equals(file).unwrap_or(false) { Ok(()) } else { Err(error) }
+        })
+    }
+
+    /// Downloads this object to compare it, because an ETag need not be a checksum.
+    fn equals(&self, file: &TempFile) -> io::Result<bool> {
+        let (size, mut own) = (file.size()?, vec![0; CHUNK_BYTES]);
+        let mut is_equal = self.size()? == Some(size);
+        self.read(0..if is_equal { size } else { 0 }, &mut |chunk, offset| {
+            file.file().read_exact_at(&mut own[..chunk.len()], offset)?;
+            is_equal &= own.starts_with(chunk);
+            Ok(())
+        })?;
+        Ok(is_equal)
+    }
+
+    fn store(&self, file: &TempFile, if_exists: IfExists) -> io::Result<()> {
         let (bucket, credentials) = (self.client.bucket(), self.client.credentials());
         let size = file.size()?;
         if size <= PART_BYTES {
@@ -165,14 +197,13 @@ impl BucketPath {
             return if_exists
                 .send(|condition| self.put(&action, condition, file, 0..size).map(drop));
         }
-        let upload = with_retries(|| {
+        let id = with_retries(|| {
             let action = bucket.create_multipart_upload(credentials, &self.key);
-            let xml = text_of(self.client.send(action, &[], "")?)?;
-            CreateMultipartUpload::parse_response(&xml).map_err(invalid_reply)
+            xml::upload_id(&text_of(self.client.send(action, &[], "")?)?)
         })?;
-        self.upload_parts(upload.upload_id(), file, if_exists).inspect_err(|_| {
+        self.upload_parts(&id, file, if_exists).inspect_err(|_| {
             // If this fails too, the parts take up space, but never become an object.
-            let abort = bucket.abort_multipart_upload(credentials, &self.key, upload.upload_id());
+            let abort = bucket.abort_multipart_upload(credentials, &self.key, &id);
             let _ = self.client.send(abort, &[], ());
         })
     }
@@ -192,9 +223,11 @@ impl BucketPath {
         let parts = action.clone().body().map_err(io::Error::other)?;
         if_exists.send(|condition| {
             with_retries(|| {
-                // This request can fail with the status 200.
-                let xml = text_of(self.client.send(action.clone(), condition, &parts)?)?;
-                CompleteMultipartUploadResponse::parse(&xml).map(drop).map_err(invalid_reply)
+                xml::check_completion(&text_of(self.client.send(
+                    action.clone(),
+                    condition,
+                    &parts,
+                )?)?)
             })
         })
     }
@@ -251,8 +284,4 @@ fn for_each_chunk(
         let chunk = &mut buffer[..CHUNK_BYTES.min((length - start) as usize)];
         input.read_exact(chunk).and_then(|()| visit(chunk))
     })
-}
-
-fn invalid_reply(reason: impl fmt::Display) -> io::Error {
-    io::Error::other(format!("unexpected reply from the server: {reason}. Check AWS_ENDPOINT_URL"))
 }

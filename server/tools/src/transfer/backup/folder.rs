@@ -19,6 +19,8 @@ use crate::progress::print_result;
 const NAME_FORMAT: &str = "backup-%Y%m%dT%H%M%S%.3fZ.rdb";
 /// An empty file that is in the backup of a sharded cluster until all other files are.
 const INCOMPLETE: &str = "incomplete";
+/// An empty file that cancels [`INCOMPLETE`], for credentials that may not delete it.
+const COMPLETE: &str = "complete";
 /// The end of the name of an incomplete file.
 const PARTIAL: &str = ".part";
 /// The start of an RDB file that has the ID of its cluster.
@@ -43,6 +45,10 @@ impl Source {
         self.has_all_shards == other.has_all_shards
             && self.clusters.iter().any(|id| other.clusters.contains(id))
     }
+}
+
+fn is_incomplete(files: &[String]) -> bool {
+    files.iter().any(|name| name == INCOMPLETE) && !files.iter().any(|name| name == COMPLETE)
 }
 
 fn name_at(unix_ms: u64) -> String {
@@ -155,7 +161,7 @@ impl<'a> Folder<'a> {
     /// Marks this folder as an incomplete backup of shards. It must be empty, or be such a backup.
     pub(super) fn begin_shards(&self) -> io::Result<()> {
         let (files, _) = self.list()?;
-        if !files.is_empty() && !files.iter().any(|name| name == INCOMPLETE) {
+        if !files.is_empty() && !is_incomplete(&files) {
             return Err(io::Error::other(format!(
                 "{} is not empty. No backup was made. Name a new folder",
                 self.path.display()
@@ -166,7 +172,10 @@ impl<'a> Folder<'a> {
 
     /// Marks the backup of shards in this folder as complete.
     pub(super) fn end_shards(&self) -> io::Result<()> {
-        self.delete(INCOMPLETE)
+        match self.delete(INCOMPLETE) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => self.mark(COMPLETE),
+            result => result,
+        }
     }
 
     /// Deletes the backup of shards in this folder, and the directory if nothing else is in it.
@@ -178,13 +187,18 @@ impl<'a> Folder<'a> {
     }
 
     fn mark_and_clear(&self) -> io::Result<()> {
-        match &self.bucket {
-            Some(folder) => folder.join(INCOMPLETE).upload(&TempFile::new()?, IfExists::Replace)?,
-            None => fs::write(self.path.join(INCOMPLETE), "")?,
-        }
+        self.mark(INCOMPLETE)?;
         let mut files = self.list()?.0;
-        files.retain(|name| is_shard_file(name.trim_end_matches(PARTIAL)));
+        files.retain(|name| name == COMPLETE || is_shard_file(name.trim_end_matches(PARTIAL)));
+        files.sort_by_key(|name| name != COMPLETE);
         files.iter().try_for_each(|name| self.delete(name))
+    }
+
+    fn mark(&self, name: &str) -> io::Result<()> {
+        match &self.bucket {
+            Some(folder) => folder.join(name).upload(&TempFile::new()?, IfExists::Replace),
+            None => fs::write(self.path.join(name), ""),
+        }
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
@@ -200,7 +214,7 @@ impl<'a> Folder<'a> {
         let (mut names, folders) = self.list()?;
         for name in folders.into_iter().filter(|name| time_of(name).is_some()) {
             let (files, _) = Folder::open(&self.path.join(&name))?.list()?;
-            let suffix = if files.iter().any(|it| it == INCOMPLETE) { PARTIAL } else { "" };
+            let suffix = if is_incomplete(&files) { PARTIAL } else { "" };
             names.extend((!files.is_empty()).then(|| name + suffix));
         }
         Ok(names)
