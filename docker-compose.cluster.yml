@@ -2,8 +2,7 @@
 # changes, and the cluster stays available while one node is down. See docs/deployment.md and docs/upgrades.md.
 
 x-node: &node
-  image: steadfast
-  build: .
+  image: steadfast # redis-secret builds it, because concurrent builds of one tag can fail
   restart: unless-stopped
   depends_on:
     redis-secret:

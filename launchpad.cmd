@@ -16,10 +16,13 @@ if not defined TASK (
   exit /b 2
 )
 
-rem Read services.config. Ignore case, spaces, quotes and comments.
+rem Read services.config. Ignore case, spaces, quotes and comments. "type" converts UTF-16.
 set ENABLED=
 set IMAGE=
-for /f "usebackq eol=# tokens=1* delims==" %%a in ("services.config") do (
+for /f "usebackq eol=# tokens=1* delims==" %%a in (`type services.config`) do (
+  for /f "tokens=1" %%n in ("%%a") do if /i not "%%n"=="ENABLE_REDIS" if /i not "%%n"=="STEADFAST_IMAGE" (
+    echo services.config: ignoring a line that sets neither ENABLE_REDIS nor STEADFAST_IMAGE. Remove any byte-order mark or "export".
+  )
   for /f "tokens=1" %%n in ("%%a") do if /i "%%n"=="ENABLE_REDIS" (
     set ENABLED=
     for /f "tokens=1 delims=# " %%v in ("%%b") do set ENABLED=%%~v

@@ -5,9 +5,32 @@ cd "$(dirname "$0")"
 export COMPOSE_PROJECT_NAME=ai-launchpad
 export COMPOSE_FILE=docker-compose.redis.yml:docker-compose.cluster.yml # a running service may have been disabled since
 
-# Prints the value of a setting in services.config. Ignores spaces, quotes, comments and Windows line endings.
-setting() {
-  sed -n "s/^[[:space:]]*$1[[:space:]]*=\([^#]*\).*/\1/p" services.config | tail -n 1 | tr -d "\"'[:space:]"
+# Prints services.config without comments, quotes and white space. Its settings are ASCII, so dropping these bytes also handles
+# byte-order marks and UTF-16.
+plain_config() {
+  LC_ALL=C tr -d '\000\376\377\357\273\277' <services.config |
+    LC_ALL=C sed 's/#.*//; s/^[[:space:]]*export[[:space:]]//' | LC_ALL=C tr -d "\"' \t\r"
+}
+
+# Sets image and enabled.
+read_config() {
+  image='' enabled='' number=0
+  lines=$(plain_config)
+  while read -r line; do
+    number=$((number + 1))
+    case $(printf %s "$line" | LC_ALL=C tr '[:lower:]' '[:upper:]') in
+      '') ;;
+      STEADFAST_IMAGE=*) image=${line#*=} ;;
+      ENABLE_REDIS=*) enabled=$(echo "${line#*=}" | LC_ALL=C tr '[:upper:]' '[:lower:]') ;;
+      ?*=*) echo "services.config: ignoring line $number, which sets neither ENABLE_REDIS nor STEADFAST_IMAGE." >&2 ;;
+      *)
+        echo "services.config: line $number is not of the form NAME=value. Nothing was started." >&2
+        exit 2
+        ;;
+    esac
+  done <<END
+$lines
+END
 }
 
 # Gives the prebuilt image the name that the Compose files use.
@@ -44,8 +67,7 @@ print_links() {
 task=${1-}
 case $task in
   build-local | run-local)
-    image=$(setting STEADFAST_IMAGE)
-    enabled=$(setting ENABLE_REDIS | tr '[:upper:]' '[:lower:]')
+    read_config
     case $enabled in
       true | yes | on | 1) COMPOSE_FILE=docker-compose.redis.yml nodes=redis ;;
       cluster) COMPOSE_FILE=docker-compose.cluster.yml nodes='redis-1 redis-2 redis-3' ;;

@@ -25,7 +25,7 @@ jobs:
       # The tests create network namespaces and cgroups, and start a Docker Engine.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           fetch-depth: 0 # the upgrade step builds an earlier commit
@@ -48,7 +48,7 @@ jobs:
           ".ci/$SCRIPT" ${STEP:+"$STEP"}
       - name: Keep the inputs that have failed
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: failed-${{ inputs.script }}-${{ inputs.step }}
           path: |

@@ -23,7 +23,7 @@ jobs:
     # The version of Rust must be that of the Dockerfile.
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
@@ -31,7 +31,7 @@ jobs:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
       - run: .ci/profile
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: profile-${{ matrix.runner }}
           path: .cargo/release.profdata
@@ -51,18 +51,18 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - if: runner.os == 'Linux'
-        uses: actions/download-artifact@v5
+        uses: actions/download-artifact@v7
         with:
           name: profile-${{ matrix.runner }}
           path: .cargo
       - if: runner.os == 'macOS'
         run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: .ci/release build "$GITHUB_REF_NAME" target/release-files ${{ matrix.part }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: part-${{ matrix.part }}
           path: target/release-files/steadfast*
@@ -78,20 +78,20 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init # the tests start a Docker Engine
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           pattern: part-*
           merge-multiple: true
           path: target/release-files
       - run: .ci/release build "$GITHUB_REF_NAME" target/release-files packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: target/release-files
@@ -107,10 +107,10 @@ jobs:
       contents: write # creates the release
       packages: write # pushes the image
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: release
           path: target/release-files

@@ -18,7 +18,7 @@ impl Project {
         fs::create_dir_all(&bin).expect("create directory");
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../launchpad.sh");
         fs::copy(script, path.join("launchpad.sh")).expect("path exists");
-        for tool in ["dirname", "sed", "tail", "tr"] {
+        for tool in ["dirname", "sed", "tr"] {
             let candidates = ["/bin", "/usr/bin"].map(|candidate| Path::new(candidate).join(tool));
             let found = candidates
                 .iter()
@@ -35,7 +35,7 @@ impl Project {
     }
 
     /// Runs the script. Returns whether it succeeded, and its combined standard output and error.
-    fn run(&self, config: &str) -> (bool, String) {
+    fn run(&self, config: impl AsRef<[u8]>) -> (bool, String) {
         fs::write(self.0.join("services.config"), config).expect("write file");
         let mut command = Command::new("/bin/sh");
         let command = command.arg(self.0.join("launchpad.sh")).arg("run-local");
@@ -63,6 +63,9 @@ fn services_config_is_parsed_leniently() {
         ("ENABLE_REDIS = \"TRUE\" # one node", one),
         ("  ENABLE_REDIS='yes'\n", one),
         ("ENABLE_REDIS=Cluster\n", three),
+        ("\u{feff}enable_redis=true", one),
+        ("export\tENABLE_REDIS=true\t# größer\n", one),
+        ("ENABLE_REDDIS=true\n", "ignoring line 1"),
         ("ENABLE_REDIS=false\n", "enables no service"),
         ("ENABLE_REDIS=\n", "enables no service"),
         ("# nothing here\n", "enables no service"),
@@ -74,6 +77,11 @@ fn services_config_is_parsed_leniently() {
         let (success, output) = project.run(config);
         assert!(!success && output.contains("It can be true"), "{config:?}: {output}");
     }
+    let utf16 = "\u{feff}# größer\r\nENABLE_REDIS=cluster\r\n".encode_utf16();
+    let (success, output) = project.run(utf16.flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+    assert!(success && output.contains(three), "{output}");
+    let (success, output) = project.run("\nENABLE_REDIS true\n");
+    assert!(!success && output.contains("line 2 is not of the form"), "{output}");
 }
 
 #[test]
