@@ -37,6 +37,8 @@ const FIRST_SEEDS: &[(&str, u64)] = &[
     ("snapshot-lacks-batch", 12),
     ("recovered-shard-serves", 12),
     ("no-op-ignores-move", 32),
+    ("shard-copy-serves", 20),
+    ("shard-address-unchecked", 18),
 ];
 
 impl CanarySpec {
