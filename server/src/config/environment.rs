@@ -110,6 +110,23 @@ pub fn environment_password(environment: Environment<'_>) -> Result<Secret, Conf
     }
 }
 
+/// Returns a note if the password of [`environment_password`] is probably not the intended one.
+pub(super) fn doubt_about_password(
+    password: &Secret,
+    environment: Environment<'_>,
+) -> Option<String> {
+    let text = password.reveal();
+    if text != text.trim_matches(|it: char| it.is_whitespace() || it == '\u{feff}') {
+        let note = "the password in the environment or its file begins or ends with a space, a carriage \
+                    return or a byte-order mark. Clients must send that too. If it is a mistake, remove it";
+        return Some(note.to_owned());
+    }
+    let empty = PASSWORD_VARIABLES.into_iter().find(|name| environment(name).is_some());
+    empty.filter(|_| text.is_empty()).map(|name| {
+        format!("{name} is empty, so it sets no password. In an env file, put a password with `$` in single quotes")
+    })
+}
+
 fn read_password(path: &str) -> io::Result<String> {
     match input_files::read_text(path.as_ref())?.trim_end_matches(['\r', '\n']) {
         "" => Err(io::Error::other("it is empty")),

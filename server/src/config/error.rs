@@ -21,6 +21,8 @@ pub enum ConfigError {
     Syntax { location: String, reason: &'static str },
     #[error("{0}: includes are nested too deeply; check for an include loop")]
     IncludeLoop(String),
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    Several(Vec<Self>),
     #[error("{0}: unknown setting. `steadfast server --help` lists the settings")]
     UnknownSetting(String),
     #[error("{location}: unknown setting. Did you mean `{suggestion}`?")]

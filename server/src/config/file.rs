@@ -28,7 +28,7 @@ pub(super) struct ConfigLine {
 /// Parses a config file, skipping comments and empty lines.
 ///
 /// # Errors
-/// A line has unbalanced quotes or is not valid UTF-8.
+/// A line has unbalanced quotes or a trailing comment, or is not valid UTF-8.
 pub(super) fn parse_lines(path: &str, text: &str) -> Result<Vec<ConfigLine>, ConfigError> {
     let mut parsed = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -40,6 +40,9 @@ pub(super) fn parse_lines(path: &str, text: &str) -> Result<Vec<ConfigLine>, Con
         let args = split(line)
             .map_err(|reason| ConfigError::Syntax { location: location.clone(), reason })?;
         if let Some((name, values)) = args.split_first() {
+            if has_trailing_comment(line, name, values) {
+                return Err(ConfigError::Syntax { location, reason: TRAILING_COMMENT });
+            }
             parsed.push(ConfigLine {
                 location,
                 name: name.to_lowercase(),
@@ -49,6 +52,18 @@ pub(super) fn parse_lines(path: &str, text: &str) -> Result<Vec<ConfigLine>, Con
         }
     }
     Ok(parsed)
+}
+
+const TRAILING_COMMENT: &str =
+    "a comment needs a line of its own. If the `#` begins a value, put that value in quotes";
+
+/// The first value may begin with `#`, as may the password hashes of a user and the new name of a command.
+fn has_trailing_comment(line: &str, name: &str, values: &[String]) -> bool {
+    let has_hashes = ["user", "rename-command"].iter().any(|it| name.eq_ignore_ascii_case(it));
+    let is_comment = |word: &str| if has_hashes { word == "#" } else { word.starts_with('#') };
+    // The line also shows whether the `#` is in quotes.
+    values.iter().skip(1).any(|value| is_comment(value))
+        && line.split_ascii_whitespace().skip(2).any(is_comment)
 }
 
 /// Parses the server's command line like `redis-server`: an optional config file, followed by
@@ -145,6 +160,11 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
     // Files are decoded lossily, because their comments may be in any encoding.
     if line.contains(char::REPLACEMENT_CHARACTER) {
         return Err(INVALID_UTF8);
+    }
+    if line.starts_with('\u{feff}') {
+        return Err(
+            "a byte-order mark is in the middle of the file, as after joining two files. Remove it",
+        );
     }
     let args = quoting::split_args(line.as_bytes())
         .ok_or("a quote is not closed, or a closing quote is not followed by a space")?;

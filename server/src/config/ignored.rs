@@ -1,5 +1,6 @@
 //! Redis settings that Steadfast ignores or rejects, each with the reason. Names and defaults are
-//! those of Redis 7.4 (<https://redis.io/docs/latest/operate/oss_and_stack/management/config/>).
+//! those of Redis 7.4 (<https://redis.io/docs/latest/operate/oss_and_stack/management/config/>), or of
+//! the later version of Redis or Valkey that has added a setting.
 
 use super::directive::{Directive, Effect};
 use super::syntax::ValueSyntax;
@@ -42,6 +43,7 @@ const TICKETS: &str = "clients store their own sessions as tickets (see `tls-ses
 const SYSLOG: &str = "the log goes to standard output or `logfile`; use systemd or the container runtime to \
      forward it to syslog";
 const CRASH_REPORTS: &str = "crash reports show the location in the code, but never the command";
+const NEWER: &str = "Steadfast lacks the feature of Redis 8 or Valkey that this setting tunes";
 const PAYLOADS: &str = "RESTORE always validates the whole payload before applying it";
 
 const fn ignored(
@@ -84,8 +86,8 @@ pub(super) const TABLE: &[Directive] = &[
     ignored("stop-writes-on-bgsave-error", &[], YES_NO, "yes", FAILED_SAVE),
     // ---- replication ----
     unsupported("replicaof", &["slaveof"], ValueSyntax::List("host port"), "", NO_PRIMARY),
-    ignored("masterauth", &[], SECRET, "", RAFT),
-    ignored("masteruser", &[], SECRET, "", RAFT),
+    ignored("masterauth", &["primaryauth"], SECRET, "", RAFT),
+    ignored("masteruser", &["primaryuser"], SECRET, "", RAFT),
     ignored(
         "propagation-error-behavior",
         &[],
@@ -228,6 +230,27 @@ pub(super) const TABLE: &[Directive] = &[
     ignored("tls-dh-params-file", &[], TEXT, "", CIPHERS),
     ignored("tls-key-file-pass", &[], SECRET, "", PASSPHRASE),
     ignored("tls-session-cache-size", &[], COUNT, "20480", TICKETS),
+    // ---- Redis 8 and Valkey ----
+    ignored("active-defrag-cycle-us", &[], COUNT, "500", INCREMENTAL),
+    ignored("aof-load-corrupt-tail-max-size", &[], MEMORY, "0", LOG),
+    ignored("array-slice-size", &[], COUNT, "4096", NEWER),
+    ignored("array-sparse-kmax", &[], COUNT, "10", NEWER),
+    ignored("array-sparse-kmin", &[], COUNT, "5", NEWER),
+    ignored("availability-zone", &[], TEXT, "", NEWER),
+    ignored("cluster-slot-stats-enabled", &[], TEXT, "no", NEWER),
+    ignored("commandlog-large-reply-max-len", &[], COUNT, "128", NEWER),
+    ignored("commandlog-large-request-max-len", &[], COUNT, "128", NEWER),
+    ignored("commandlog-reply-larger-than", &[], INTEGER, "1048576", NEWER),
+    ignored("commandlog-request-larger-than", &[], INTEGER, "1048576", NEWER),
+    ignored("dual-channel-replication-enabled", &[], YES_NO, "no", RAFT),
+    ignored("extended-redis-compatibility", &[], YES_NO, "no", NEWER),
+    ignored("key-memory-histograms", &[], YES_NO, "no", NEWER),
+    ignored("lookahead", &[], COUNT, "16", NEWER),
+    ignored("prefetch-batch-max-size", &[], COUNT, "16", NEWER),
+    ignored("rdb-version-check", &[], TEXT, "strict", NEWER),
+    ignored("replica-full-sync-buffer-limit", &[], MEMORY, "0", RAFT),
+    ignored("stream-idmp-duration", &[], COUNT, "100", NEWER),
+    ignored("stream-idmp-maxsize", &[], COUNT, "100", NEWER),
     // ---- hidden and obsolete ----
     ignored("cluster-ping-interval", &[], COUNT, "0", TESTING),
     ignored("key-load-delay", &[], INTEGER, "0", TESTING),

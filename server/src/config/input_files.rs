@@ -5,12 +5,13 @@
 //! process dropped its rights.
 
 use std::collections::BTreeMap;
-use std::fs::{self, Metadata};
-use std::io::{self, ErrorKind};
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 
@@ -47,7 +48,22 @@ impl FileVersion {
     }
 }
 
-/// Returns the contents of a file.
+/// Reads text as editors save it: drops a byte-order mark, and converts from UTF-16 if the mark says so.
+/// All other bytes pass unchanged, because a password need not be UTF-8.
+pub fn decode(input: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)
+}
+
+/// Returns all of [`decode`].
+///
+/// # Errors
+/// `input` fails.
+pub fn decode_all(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    decode(input).read_to_end(&mut text).map(|_| text)
+}
+
+/// Returns the decoded contents of a file.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let (metadata, kept) =
         (fs::metadata(path).ok(), files().entry(path.into()).or_default().clone());
@@ -56,7 +72,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     if is_pipe && let Some((_, bytes)) = kept {
         return Ok(bytes);
     }
-    match (fs::read(path), kept) {
+    match (File::open(path).and_then(decode_all), kept) {
         (Ok(bytes), _) if is_pipe || geteuid().is_root() => {
             files().insert(path.into(), version.map(|version| (version, bytes.clone())));
             Ok(bytes)
@@ -73,7 +89,8 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Returns the contents of a file that must be UTF-8.
 pub(super) fn read_text(path: &Path) -> io::Result<String> {
-    String::from_utf8(read(path)?).map_err(|_| io::Error::other("it is not UTF-8"))
+    String::from_utf8(read(path)?)
+        .map_err(|_| io::Error::other("it is not UTF-8. Save it in that encoding"))
 }
 
 /// Returns a path for use in a message. Hides a key or a secret that was given in place of its path.

@@ -578,9 +578,10 @@ impl Config {
             |name: &str| patterns.iter().any(|pattern| directive::is_listed(pattern, name));
         let mut matches = Vec::new();
         for directive in directives() {
-            let Some(value) = directive.value(self, cluster_settings) else { continue };
             let names = directive.names().filter(|name| is_listed(name));
-            matches.extend(names.map(|name| (name, value.clone())));
+            matches.extend(
+                names.filter_map(|it| Some((it, directive.value(self, cluster_settings)?))),
+            );
         }
         matches.sort_unstable();
         matches

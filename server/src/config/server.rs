@@ -269,21 +269,26 @@ pub(super) const CLIENTS: &[Directive] = &[
 ];
 
 pub(super) const DIAGNOSTICS: &[Directive] = &[
-    directive(
-        "slowlog-log-slower-than",
-        ValueSyntax::Number(-1, i64::MAX),
-        "slow log threshold, in microseconds. 0 logs every command, and -1 logs none",
-        Effect::Runtime(Parsed(
+    Directive {
+        name: "slowlog-log-slower-than",
+        aliases: &["commandlog-execution-slower-than"],
+        syntax: ValueSyntax::Number(-1, i64::MAX),
+        description: "slow log threshold, in microseconds. 0 logs every command, and -1 logs none",
+        effect: Effect::Runtime(Parsed(
             |c| &c.stats.slowlog_log_slower_than,
             |c| &mut c.stats.slowlog_log_slower_than,
         )),
-    ),
-    directive(
-        "slowlog-max-len",
-        ValueSyntax::Number(0, i64::MAX),
-        "maximum number of entries in the slow log",
-        Effect::Runtime(Parsed(|c| &c.stats.slowlog_max_len, |c| &mut c.stats.slowlog_max_len)),
-    ),
+    },
+    Directive {
+        name: "slowlog-max-len",
+        aliases: &["commandlog-slow-execution-max-len"],
+        syntax: ValueSyntax::Number(0, i64::MAX),
+        description: "maximum number of entries in the slow log",
+        effect: Effect::Runtime(Parsed(
+            |c| &c.stats.slowlog_max_len,
+            |c| &mut c.stats.slowlog_max_len,
+        )),
+    },
     directive(
         "latency-monitor-threshold",
         ValueSyntax::Number(0, i64::MAX),

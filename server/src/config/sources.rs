@@ -1,7 +1,7 @@
 //! Collects directives from files, standard input and flags into one list, as `redis-server` does.
 //! It expands `include`, resolves relative paths, and drops directives that are overridden later.
 
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
@@ -58,8 +58,8 @@ impl DirectiveCollector {
             let text = if let Some(saved) = &mut self.saved_stdin {
                 std::mem::take(saved)
             } else {
-                let mut bytes = Vec::new();
-                io::stdin().read_to_end(&mut bytes).map_err(|error| unreadable(path, error))?;
+                let bytes = input_files::decode_all(io::stdin())
+                    .map_err(|error| unreadable(path, error))?;
                 String::from_utf8_lossy(&bytes).into_owned()
             };
             self.stdin.push_str(&text);

@@ -6,7 +6,8 @@ use steadfast_core::acl::Users;
 use super::cluster_secret::CLUSTER_SECRET;
 use super::directive::{Directive, find, leading_name, most_similar};
 use super::environment::{
-    SETTINGS_VARIABLE, environment_password, flags_in, is_extra_flag, with_extra_flags,
+    SETTINGS_VARIABLE, doubt_about_password, environment_password, flags_in, is_extra_flag,
+    with_extra_flags,
 };
 use super::error::{ConfigError, ValidationError, ValueError};
 use super::file::{self, ConfigLine};
@@ -60,13 +61,13 @@ impl Config {
         let (lines, stdin) = collector.finish();
         let (mut config, mut notes) = (Self { file, ..Self::default() }, Vec::new());
         let has = |name: &str| lines.iter().any(|line| line.name == name);
-        for line in &lines {
-            let directive = find(&line.name).ok_or_else(|| unknown(line))?;
+        for (line, directive) in lines.iter().zip(directives_of(&lines)?) {
             let note = directive.apply_at_startup(&mut config, &line.args);
             notes.extend(note.map_err(|source| invalid(line, directive, source))?);
         }
         let environment_password = if config.requirepass.is_empty() {
             config.requirepass = environment_password(environment)?;
+            notes.extend(doubt_about_password(&config.requirepass, environment));
             config.requirepass.clone()
         } else {
             environment_password(environment).unwrap_or_default()
@@ -111,6 +112,16 @@ impl Config {
         config.read_users()?;
         config.validate()?;
         Ok(LoadedConfig { config, notes, stdin: stdin.into() })
+    }
+}
+
+/// Returns the setting of each line, or an error that lists all unknown ones.
+fn directives_of(lines: &[ConfigLine]) -> Result<Vec<&'static Directive>, ConfigError> {
+    let errors: Vec<_> = lines.iter().filter(|it| find(&it.name).is_none()).map(unknown).collect();
+    if errors.is_empty() {
+        Ok(lines.iter().filter_map(|line| find(&line.name)).collect())
+    } else {
+        Err(ConfigError::Several(errors))
     }
 }
 

@@ -175,7 +175,10 @@ pub(crate) fn join_selectors(args: &[&[u8]]) -> Result<Vec<Vec<u8>>, usize> {
         } else {
             1
         };
-        rules.push(args[at..at + count].join(&b' '));
+        // Valkey 9.1 writes this rule for every user. Here, all users may use all databases.
+        let parts = args[at..at + count].iter().filter(|it| !it.eq_ignore_ascii_case(b"alldbs"));
+        let parts: Vec<&[u8]> = parts.copied().collect();
+        rules.extend((!parts.is_empty()).then(|| parts.join(&b' ')));
         at += count;
     }
     Ok(rules)
@@ -195,10 +198,18 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let at = format!("{display_path}:{}", number + 1);
         let args: Vec<&[u8]> =
-            line.trim_ascii().split(|byte| *byte == b' ').filter(|arg| !arg.is_empty()).collect();
+            line.split(u8::is_ascii_whitespace).filter(|arg| !arg.is_empty()).collect();
         let (name, rules) = match args.as_slice() {
-            [] => continue,
-            [b"user", name, rules @ ..] => (*name, rules),
+            [] | [[b'#', ..], ..] => continue,
+            [_, _, rules @ ..] if rules.contains(&&b"#"[..]) => {
+                errors.push(format!("{at}: a comment needs a line of its own. "));
+                continue;
+            }
+            [keyword, name, rules @ ..] if keyword.eq_ignore_ascii_case(b"user") => (*name, rules),
+            [[0xEF, 0xBB, 0xBF, ..], ..] => {
+                errors.push(format!("{at} has a byte-order mark, as after joining two files. "));
+                continue;
+            }
             _ => {
                 errors.push(format!(
                     "{at} should start with user keyword followed by the username. "

@@ -129,7 +129,9 @@ impl FileDisk {
         is_writable: bool,
         to_error: impl Fn(io::Error) -> DirectoryError,
     ) -> Result<Self, DirectoryError> {
-        match lock.as_ref().map_or(Ok(()), |file| retry_lock(|| file.try_lock())) {
+        // On NFS, an exclusive lock needs a file that is open for writing.
+        let try_lock = if is_writable { File::try_lock } else { File::try_lock_shared };
+        match lock.as_ref().map_or(Ok(()), |file| retry_lock(|| try_lock(file))) {
             Ok(()) => Self::new(path, lock, is_writable).map_err(to_error),
             Err(TryLockError::WouldBlock) => {
                 Err(DirectoryError::Locked(path.display().to_string()))

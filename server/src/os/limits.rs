@@ -74,9 +74,13 @@ pub fn raise_open_files_limit(needed: u64) -> u64 {
     limit
 }
 
-/// The mount point and the memory limit file of cgroup v2 and v1.
-const CONTROL_GROUPS: [(&str, &str); 2] =
-    [("/sys/fs/cgroup", "memory.max"), ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")];
+/// The mount point and the memory limit files of cgroup v2 and v1. Above `memory.high`, the kernel throttles
+/// a process until it is of no use.
+const CONTROL_GROUPS: [(&str, &str); 3] = [
+    ("/sys/fs/cgroup", "memory.max"),
+    ("/sys/fs/cgroup", "memory.high"),
+    ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+];
 /// cgroup v1 reports at least this value if there is no limit.
 const NO_LIMIT_BYTES: u64 = 1 << 60;
 /// On a machine with at most this much memory, the machine's memory is used as the limit, as if the
@@ -89,15 +93,19 @@ pub fn detect_memory_limit(config: &mut Config) {
     if config.memory_limit > 0 {
         return;
     }
+    let machine = SystemProcess::default().usage().total_bytes;
+    let limit = cgroup_memory_limit().filter(|limit| machine == 0 || *limit < machine);
+    config.memory_limit = limit.unwrap_or(if machine <= SMALL_MACHINE_BYTES { machine } else { 0 });
+    config.machine_memory = machine;
+}
+
+/// Returns the lowest memory limit that the cgroups of this process have now, in bytes.
+pub fn cgroup_memory_limit() -> Option<u64> {
     let limits = CONTROL_GROUPS.iter().flat_map(|(root, name)| {
         control_groups(root).into_iter().filter_map(move |group| {
             let text = fs::read_to_string(group.join(name)).ok()?;
             text.trim().parse().ok().filter(|bytes| *bytes < NO_LIMIT_BYTES)
         })
     });
-    let machine = SystemProcess::default().usage().total_bytes;
-    let limits = limits.filter(|limit| machine == 0 || *limit < machine);
-    config.memory_limit =
-        limits.min().unwrap_or(if machine <= SMALL_MACHINE_BYTES { machine } else { 0 });
-    config.machine_memory = machine;
+    limits.min()
 }

@@ -58,7 +58,9 @@ pub use error::{DaemonError, DirectoryError, DropRootError, LoggingError};
 pub use http_server::spawn_http_server;
 pub use image_user::drop_root;
 pub use image_user::prepare_as_root;
-pub use limits::{adjust_open_files_limit, detect_memory_limit, raise_open_files_limit};
+pub use limits::{
+    adjust_open_files_limit, cgroup_memory_limit, detect_memory_limit, raise_open_files_limit,
+};
 pub use net::check_no_listener;
 pub use net::listen_tcp;
 pub use null_disk::NullDisk;

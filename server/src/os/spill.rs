@@ -21,6 +21,7 @@ use std::{io, ptr};
 
 use dlmalloc::Dlmalloc;
 use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap};
 
 use super::allocator::release_memory;
@@ -315,6 +316,11 @@ struct MappedFile {
 impl MappedFile {
     fn create(dir: &Path, capacity: usize) -> io::Result<Self> {
         let file = tempfile::tempfile_in(dir)?;
+        // Other errors, such as a full disk, may have ended by the time that the file is needed.
+        if fallocate(&file, FallocateFlags::empty(), 0, 1) == Err(Errno::OPNOTSUPP) {
+            return Err(io::Error::other("its file system cannot reserve space (fallocate)"));
+        }
+        file.set_len(0)?;
         let protection = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses an unused address, and the file has no name that another
         // process could open.

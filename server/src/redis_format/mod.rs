@@ -30,7 +30,7 @@ pub(crate) use from_snapshot::SnapshotConverter;
 pub(crate) use guard::REPLACED_SUFFIX;
 pub use input::{InputReader, ReadError};
 pub use known::{FileStatus, Fingerprint, KnownFiles, is_node_file, is_reserved_name};
-pub use rdb::{OnItem, RdbEntry, RdbItem, RdbReader, cluster_of};
+pub use rdb::{LOST_PRODUCERS, OnItem, RdbEntry, RdbItem, RdbReader, cluster_of};
 pub use rdb::{is_from_save, shard_of};
 pub use shard::{CoverageError, ShardSlots, check_coverage};
 pub use value::RdbValueKind;

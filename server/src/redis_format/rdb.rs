@@ -121,6 +121,9 @@ impl RdbEntry {
     }
 }
 
+/// What an import skips of a stream of Redis 8.6.
+pub const LOST_PRODUCERS: &str = "the IDs that streams remember for XADD IDMP";
+
 /// An item of an RDB file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RdbItem {
@@ -208,8 +211,12 @@ impl<'a, R: Read> RdbReader<'a, R> {
     pub fn new(input: &'a mut InputReader<R>) -> Result<Self, ReadError> {
         input.reset_checksum();
         let version = RdbVersion::from_header(&input.array()?);
-        let version = version
-            .ok_or_else(|| input.damaged("not an RDB file (unpack a tar or gzip file first)"))?;
+        let version = version.ok_or_else(|| {
+            input.damaged(
+                "not an RDB file (unpack a tar or gzip file first; if Valkey has `rdbcompression lz4` or \
+                 `zstd`, save again with `yes`)",
+            )
+        })?;
         Ok(Self { input, version, db: 0 })
     }
 
@@ -353,7 +360,7 @@ impl<'a, R: Read> RdbReader<'a, R> {
             kind => on_item(RdbItem::Unsupported { db: entry.db, key: entry.key, kind })?,
         }
         if has_lost_producers {
-            on_item(RdbItem::Skipped("the IDs that streams remember for XADD IDMP".to_owned()))?;
+            on_item(RdbItem::Skipped(LOST_PRODUCERS.to_owned()))?;
         }
         Ok(())
     }

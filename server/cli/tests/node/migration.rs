@@ -302,6 +302,24 @@ fn hash_fields_expire_after_aof_replay() {
     assert_eq!(query(&mut client, "HPEXPIRETIME set FIELDS 2 n m"), "[-2 4102444800000]");
 }
 
+/// Only the IDs that make `XADD` idempotent are lost, not the entries.
+#[test]
+fn idempotent_entries_of_redis_8_are_imported() {
+    let (dir, mut file) = (TempDir::new(), Vec::new());
+    for command in [
+        "XADD s IDMP producer 1 1-0 IDMP value",
+        "XADD s KEEPREF MAXLEN = 5 IDMPAUTO producer 2-0 f v",
+        "XADD s 3-0 IDMPAUTO value",
+        "XCFGSET s IDMP-DURATION 5",
+    ] {
+        encode_command(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut file);
+    }
+    fs::write(dir.path().join("appendonly.aof"), &file).expect("the directory is writable");
+    let node = Node::start(dir.path(), &[]);
+    let entries = query(&mut node.client(), "XRANGE s - +").replace('"', "");
+    assert_eq!(entries, "[[1-0 [IDMP value]] [2-0 [f v]] [3-0 [IDMPAUTO value]]]");
+}
+
 /// If Redis has run in the directory since the node last ran, the operator must choose which data
 /// to keep. A known file whose modification time has changed does not prevent startup.
 #[test]

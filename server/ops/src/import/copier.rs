@@ -3,6 +3,7 @@
 //! would abort the other commands.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use steadfast_core::base::error::{Code, ReplyError};
@@ -16,6 +17,7 @@ use steadfast_core::state::settings::Settings;
 use steadfast_replication::ports::{LocalBoxFuture, Stream};
 use steadfast_server::commands::{is_known, syntax_error};
 use steadfast_server::errors::{NO_LOCAL_DISK, NO_PASSWORD_CONFIGURED};
+use steadfast_server::redis_format::LOST_PRODUCERS;
 use steadfast_server::redis_format::{RdbEntry, RdbItem, convert_payload};
 use tokio::time::{Instant, sleep};
 
@@ -700,6 +702,14 @@ impl Copier {
                 self.stats.skipped.insert("commands that define search indexes".to_owned());
                 return Ok(());
             }
+            b"XCFGSET" | b"XIDMPRECORD" => {
+                self.stats.skipped.insert(LOST_PRODUCERS.to_owned());
+                return Ok(());
+            }
+            b"XADD" if let Some(option) = idempotency_option(&args) => {
+                self.stats.skipped.insert(LOST_PRODUCERS.to_owned());
+                args.drain(option);
+            }
             b"MULTI" => self.transaction = Some(Vec::new()),
             b"EXEC" => effects = self.transaction.take().unwrap_or_default(),
             b"RESTORE" | b"RESTORE-ASKING" => convert_argument(args.get_mut(3)),
@@ -858,6 +868,22 @@ pub(super) fn only_changes_search_metadata(name: &[u8], args: &[Vec<u8>]) -> boo
     ["CREATE", "ALTER", "ALIAS", "SYN", "DICT"].into_iter().any(is)
         || is("DROPINDEX") && !has(b"DD")
         || is("DROP") && (has(b"KEEPDOCS") || has(b"_FORCEKEEPDOCS"))
+}
+
+/// Returns the arguments of `IDMP` or `IDMPAUTO` in an XADD of Redis 8.6. Redis logs only the entries that it
+/// has added, so the command has the same effect without them.
+fn idempotency_option(args: &[Vec<u8>]) -> Option<Range<usize>> {
+    let mut at = 2;
+    loop {
+        at += match &*args.get(at)?.to_ascii_uppercase() {
+            b"IDMP" => return (at + 3 <= args.len()).then_some(at..at + 3),
+            b"IDMPAUTO" => return (at + 2 <= args.len()).then_some(at..at + 2),
+            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => 1,
+            b"MAXLEN" | b"MINID" if matches!(&args.get(at + 1)?[..], b"=" | b"~") => 3,
+            b"MAXLEN" | b"MINID" | b"LIMIT" => 2,
+            _ => return None,
+        };
+    }
 }
 
 /// Converts a Redis 8 or Valkey 9 DUMP payload in a replicated command to a supported format.

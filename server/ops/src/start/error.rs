@@ -86,7 +86,8 @@ pub(super) enum FirstStartError {
     #[error(
         "this node cannot start, because the Redis files in its directory contain unsupported \
          data: {0}. The Redis files are unchanged, so the previous container image can still load \
-         them. To import everything else, start this node with --import-redis supported"
+         them. If the list has commands, run BGREWRITEAOF there, which stores their results instead. \
+         Otherwise, start this node with --import-redis supported to import everything else"
     )]
     Unsupported(String),
 }

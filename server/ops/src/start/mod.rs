@@ -84,6 +84,7 @@ fn limit_allocator(allocator: &SpillingAllocator, config: &Config) {
              runs without it, and may exceed its memory limit when its heap is fragmented",
             config.dir
         );
+        let _ = allocator.set_limit(threshold, None); // it can still release free pages
     }
 }
 

@@ -17,7 +17,7 @@ use steadfast_replication::shell::shell_word;
 use steadfast_replication::storage::read_meta;
 use steadfast_server::config::input_files::{self, FileVersion};
 use steadfast_server::config::{Config, TlsSettings};
-use steadfast_server::os::{Credentials, FileDisk};
+use steadfast_server::os::{Credentials, FileDisk, cgroup_memory_limit};
 use steadfast_server::ports::FileReport;
 use steadfast_server::private_files::parent_of;
 use steadfast_server::replica::rdb_save::RdbDirectory;
@@ -27,6 +27,7 @@ use super::{MARKER_FILE, conflict};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a failed check is repeated, in case its cause was temporary.
 const RETRY_INTERVAL: Duration = Duration::from_secs(90);
+const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the checks of startup depend on.
 #[derive(Clone, PartialEq, Eq)]
@@ -54,6 +55,10 @@ struct Monitor {
     last_checked: Option<Inputs>,
     /// Why the last check failed.
     failure: Option<String>,
+    /// The memory limit of the cgroups at startup.
+    first_limit: Option<u64>,
+    /// Their latest limit, and when it was read.
+    limit: (Option<u64>, Instant),
 }
 
 /// Starts the thread, and returns the report that it updates.
@@ -63,6 +68,7 @@ pub(super) fn spawn(
     disk: Option<Arc<FileDisk>>,
     rdb_directory: &RdbDirectory,
 ) -> io::Result<Arc<Mutex<FileReport>>> {
+    let first_limit = cgroup_memory_limit();
     let mut monitor = Monitor {
         config: config.clone(),
         credentials: credentials.clone(),
@@ -74,6 +80,8 @@ pub(super) fn spawn(
         last_seen: None,
         last_checked: None,
         failure: None,
+        first_limit,
+        limit: (first_limit, Instant::now()),
     };
     let report = Arc::new(Mutex::new(monitor.poll()));
     let shared = Arc::clone(&report);
@@ -89,7 +97,7 @@ pub(super) fn spawn(
 
 impl Monitor {
     fn poll(&mut self) -> FileReport {
-        let inputs = self.inputs();
+        let (inputs, lowered_limit) = (self.inputs(), self.lowered_limit());
         // A file that is still changing may be incomplete.
         let is_stable = self.last_seen.replace(inputs.clone()).as_ref() == Some(&inputs);
         let is_retry_due = self.failure.is_some() && self.checked_at.elapsed() > RETRY_INTERVAL;
@@ -113,9 +121,24 @@ impl Monitor {
             ("backup-not-loaded", message)
         });
         FileReport {
-            warnings: unsafe_restart.chain(set_aside).collect(),
+            warnings: unsafe_restart.chain(set_aside).chain(lowered_limit).collect(),
             archived_ms: self.disk.as_ref().and_then(|disk| disk.archived_ms()),
         }
+    }
+
+    /// A node divides its memory only at startup, so it cannot follow `docker update` or the resize of a pod.
+    fn lowered_limit(&mut self) -> Option<(&'static str, String)> {
+        if self.limit.1.elapsed() > LIMIT_INTERVAL {
+            self.limit = (cgroup_memory_limit(), Instant::now());
+        }
+        let planned = self.config.memory_bytes();
+        let limit =
+            self.limit.0.filter(|it| *it < planned.min(self.first_limit.unwrap_or(u64::MAX)))?;
+        let message = format!(
+            "the memory limit has been lowered to {limit} bytes, but this node still plans with {planned}. \
+             Restart it before the kernel kills it"
+        );
+        Some(("memory-limit-lowered", message))
     }
 
     fn inputs(&self) -> Inputs {

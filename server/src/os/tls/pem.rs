@@ -9,6 +9,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::config::input_files;
 
+const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const ENCRYPTED_KEY: &str = "keys with a passphrase are not supported; remove it with `openssl pkey -in key.pem -out plain.pem`";
 
 /// Returns the certificates in a file, of which there is at least one.
@@ -16,22 +17,45 @@ const ENCRYPTED_KEY: &str = "keys with a passphrase are not supported; remove it
 /// # Errors
 /// The file is unreadable or malformed, or has no certificate.
 pub fn read_certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
-    let pem = input_files::read(path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    found
-        .and_then(|found| if found.is_empty() { Err(Error::NoItemsFound) } else { Ok(found) })
-        .map_err(|error| explain(&error, &String::from_utf8_lossy(&pem), "certificate"))
+    let text = read(path)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let found = found.map_err(|error| explain(&error, &text, "certificate"))?;
+    if let Some(at) = text.lines().position(is_skipped_certificate) {
+        return Err(io::Error::other(format!(
+            "the certificate in line {} cannot be read. Its first line must be exactly `{BEGIN}`. Convert \
+             a TRUSTED CERTIFICATE with `openssl x509`",
+            at + 1
+        )));
+    }
+    if found.is_empty() {
+        Err(explain(&Error::NoItemsFound, &text, "certificate"))
+    } else {
+        Ok(found)
+    }
+}
+
+/// A bundle that was joined from several files can have a byte-order mark before each block.
+fn read(path: &Path) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&input_files::read(path)?).replace('\u{feff}', ""))
+}
+
+/// Returns whether a line begins a certificate that the parser passes over without an error.
+fn is_skipped_certificate(line: &str) -> bool {
+    let label = line.split_once("-----BEGIN ").and_then(|(_, rest)| rest.split_once("-----"));
+    label.is_some_and(|(label, _)| label.ends_with("CERTIFICATE"))
+        && !line.starts_with(BEGIN)
+        && !line.starts_with('#')
 }
 
 /// Returns the first private key in a file.
 pub(super) fn read_private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
-    let pem = input_files::read(path)?;
-    let text = String::from_utf8_lossy(&pem);
+    let text = read(path)?;
     // PKCS #8, and OpenSSL's older format
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(io::Error::other(ENCRYPTED_KEY));
     }
-    PrivateKeyDer::from_pem_slice(&pem).map_err(|error| explain(&error, &text, "private key"))
+    PrivateKeyDer::from_pem_slice(text.as_bytes())
+        .map_err(|error| explain(&error, &text, "private key"))
 }
 
 /// Describes why `text` has no usable block of the kind `wanted`.

@@ -1,7 +1,10 @@
 //! Runs a single command from the command line, or a script file (`--eval`).
 
+use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+
+use steadfast_server::config::input_files::decode_all;
 
 use super::options::{Options, StdinArg};
 use super::print::write_stdout;
@@ -60,7 +63,7 @@ fn read_stdin() -> Result<Vec<u8>, CliError> {
 
 /// Builds the `EVAL` command for a script file. A comma separates the keys from the arguments.
 fn script(path: &Path, given: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, CliError> {
-    let script = std::fs::read(path).map_err(|error| {
+    let script = File::open(path).and_then(decode_all).map_err(|error| {
         CliError::failed(format!(
             "Can't open file '{}': {}",
             path.display(),

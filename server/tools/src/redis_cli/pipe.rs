@@ -1,12 +1,14 @@
-//! `--pipe`: sends standard input to the server unchanged, and counts the replies. Sending and
+//! `--pipe`: sends standard input to the server, and counts the replies. Sending and
 //! receiving are interleaved, because the server would stop reading if its replies were not
 //! consumed.
 
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use steadfast_server::config::input_files::decode;
 use steadfast_server::os::random_seed;
 use steadfast_server::resp::{Frame, FrameReader, encode_command};
 
@@ -18,6 +20,7 @@ use crate::client::{Stream, io_error_message};
 /// Sends standard input, followed by an `ECHO` of a random marker that identifies the last reply.
 struct PipeStream {
     stream: Stream,
+    input: Box<dyn Read>,
     output: Vec<u8>,
     sent: usize,
     input_done: bool,
@@ -34,8 +37,12 @@ pub(super) fn run(session: Session) -> Result<(), CliError> {
     let stream = session.into_connection().ok_or_else(not_connected)?.into_stream();
     stream.socket().set_nonblocking(true).map_err(|error| CliError::connection_lost(&error))?;
     let end_marker = format!("{:010x}{:010x}", random_seed() >> 24, random_seed() >> 24);
+    // `io::stdin` has a buffer, which would hide input from `poll`.
+    let input = io::stdin().as_fd().try_clone_to_owned();
+    let input = input.map_err(|error| CliError::failed(io_error_message(&error)))?;
     let pipe = PipeStream {
         stream,
+        input: Box::new(decode(File::from(input))),
         output: Vec::new(),
         sent: 0,
         input_done: false,
@@ -79,7 +86,7 @@ impl PipeStream {
     /// marker.
     fn fill(&mut self) -> io::Result<()> {
         self.output.resize(64 << 10, 0);
-        let read = io::stdin().lock().read(&mut self.output)?;
+        let read = self.input.read(&mut self.output)?;
         self.output.truncate(read);
         self.sent = 0;
         if read == 0 {

@@ -6,7 +6,7 @@
 //! shells, draws its own prompt and is several times larger.
 
 use std::borrow::Cow;
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::time::{Duration, Instant};
 
 use rustyline::completion::Completer;
@@ -17,6 +17,7 @@ use rustyline::history::MemHistory;
 use rustyline::validate::Validator;
 use rustyline::{Config, Context, Editor, Helper};
 use steadfast_core::base::quoting::split_args;
+use steadfast_server::config::input_files::{decode, decode_all};
 
 use super::CliError;
 use super::docs::{self, CommandDocs};
@@ -67,7 +68,7 @@ pub(super) fn run(options: Options) -> Result<(), CliError> {
 
 /// Runs commands from a file or pipe, without a prompt. The input need not be UTF-8.
 fn without_terminal(session: &mut Session) -> Result<(), CliError> {
-    let mut input = io::stdin().lock();
+    let mut input = BufReader::new(decode(io::stdin()));
     loop {
         let mut line = Vec::new();
         let read = input.read_until(b'\n', &mut line);
@@ -259,7 +260,8 @@ pub(super) fn ask_password() -> Result<Vec<u8>, CliError> {
     if !io::stdin().is_terminal() {
         let mut line = Vec::new();
         let read = io::stdin().lock().read_until(b'\n', &mut line);
-        read.map_err(|error| CliError::failed(io_error_message(&error)))?;
+        let line = read.and_then(|_| decode_all(&line[..]));
+        let line = line.map_err(|error| CliError::failed(io_error_message(&error)))?;
         return Ok(line.trim_ascii_end().to_vec());
     }
     let failed = |error: ReadlineError| match error {

@@ -131,15 +131,18 @@ pub(super) enum TransferError {
     )]
     NoObject(String),
     #[error(
-        "the file has unsupported data: {0}. Nothing was changed. To load the rest, use `steadfast \
-         import --skip-unsupported`"
+        "the file has unsupported data: {0}. Nothing was changed. If the list has commands, run \
+         BGREWRITEAOF in Redis first. To load the rest, use `steadfast import --skip-unsupported`"
     )]
     Unloadable(String),
     #[error("interrupted before the copy was complete")]
     Interrupted,
     #[error("the reader thread exited unexpectedly")]
     ReaderEnded,
-    #[error("found unsupported data: {0}. To import without it, use --skip-unsupported")]
+    #[error(
+        "found unsupported data: {0}. If the list has commands, import again while no client sends them, \
+         which copies their results. Otherwise, use --skip-unsupported to import the rest"
+    )]
     Unsupported(String),
     #[error("{0}. Nothing was written")]
     NothingWritten(#[source] Box<Self>),
