@@ -8,9 +8,9 @@
     console   the node's CPU time for each page of the web console, compared with the first peer's time for INFO
     client    the time of a call through the Python client, compared with plain redis-py, which it needs
 
-Each peer is a valkey-server or a redis-server. A ratio is the median over the rounds, against the fastest peer that knows the row's commands.
-If none does, the baseline is a small SET on the first peer, and the row does not count toward the summary. The servers run in turn on one
-core, and the load on another. compare_scripts.py has the scripts of real libraries, and search.py has real texts and vectors."""
+Each peer is a valkey-server or a redis-server. A ratio is the median over the rounds, against the fastest peer that knows the row's
+commands. If none does, the baseline is a small SET on the first peer, and the row does not count toward the summary. The servers run in
+turn on one core, and the load on another. compare_scripts.py has the scripts of real libraries, and search.py real texts and vectors."""
 
 import argparse
 import contextlib
@@ -98,7 +98,9 @@ def timer(options: Options, server: Server, family: Family, line: list[str]) -> 
     return partial(cpu_per_unit, options, server, family, line, units)
 
 
-def time_row(options: Options, title: str, family: Family, ours: Server, line: list[str], theirs: dict[str, tuple[Server, list[str]]]) -> Row:
+def time_row(
+    options: Options, title: str, family: Family, ours: Server, line: list[str], theirs: dict[str, tuple[Server, list[str]]]
+) -> Row:
     first, *others = (timer(options, server, family, its_line) for server, its_line in [(ours, line), *theirs.values()])
     return measure(options, title, "us", first, dict(zip(theirs, others, strict=True)))
 
@@ -224,7 +226,8 @@ def tools(options: Options) -> Iterator[Row]:
 def console(options: Options) -> Iterator[Row]:
     with Processes(SERVER_CORE) as processes:
         url = f"http://127.0.0.1:{(port := free_port())}"
-        node, peer = start_node(options, processes, "--metrics-port", port), [*start_peers(options, processes, "everysec").values()][0]
+        node = start_node(options, processes, "--metrics-port", port)
+        peer, *_ = start_peers(options, processes, "everysec").values()
         prepare(options, node, STRINGS)
 
         def page_microseconds(page: str) -> float:
@@ -242,6 +245,7 @@ def console(options: Options) -> Iterator[Row]:
 def client(options: Options) -> Iterator[Row]:
     sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "python-client"))
     import redis
+
     import steadfast
 
     calls: dict[str, Callable[[Any], object]] = {

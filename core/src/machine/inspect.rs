@@ -96,6 +96,7 @@ impl StateMachine {
     pub fn reset_statistics(&mut self) {
         self.state.local.counters = Statistics::default();
         self.state.local.stats.reset_lookups(LookupCounts::default());
+        self.restart_key_activity();
     }
 
     /// Resets the counters after the replay at startup, which repeats events that an earlier process

@@ -66,6 +66,12 @@ impl StateMachine {
         usage
     }
 
+    /// Returns the values of the requests that wait for the lock `key`, in the order in which they will get it.
+    pub fn lock_waiters(&self, db: usize, key: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_> {
+        let waiters = &self.state.waiters;
+        waiters.awaiting_absence(db, key, 0).filter_map(|number| waiters.get(number)?.lock_value())
+    }
+
     /// Runs one step of a SCAN that visits up to `count` keys. Returns the next cursor.
     pub fn scan_keys<'a>(
         &'a self,

@@ -27,6 +27,7 @@ mod gateway_commands;
 mod handler;
 pub mod inspect;
 mod jobs;
+pub mod key_activity;
 pub mod key_usage;
 mod local_memory;
 mod maintenance;

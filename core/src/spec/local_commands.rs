@@ -36,8 +36,12 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("FENCEFLOOR", ""),
     ("FT.CURSOR", "DEL HELP READ"),
     ("HELLO", ""),
+    ("HOTKEYS", "GET HELP RESET START STOP"),
     ("INFO", ""),
-    ("INSPECT", "AWAITED EVENTS GROUPS HELP KEY LAG PREFIXES SAMPLES SCAN SHARDS SLOTS STATUS"),
+    (
+        "INSPECT",
+        "ALLOWED AWAITED EVENTS GROUPS HELP KEY LAG PREFIXES SAMPLES SCAN SHARDS SLOTS STATUS USAGE",
+    ),
     ("LASTSAVE", ""),
     ("LATENCY", "DOCTOR GRAPH HELP HISTOGRAM HISTORY LATEST RESET"),
     ("LOAD", "HELP"),
@@ -73,9 +77,16 @@ pub const LOCAL: &[(&str, &str)] = &[
     ("WATCH", ""),
 ];
 
-/// The subcommands that were added after the first semantics level, each with its level. An older
-/// release rejects an ACL rule that names them.
-const ADDED: &[(&str, u32)] = &[];
+/// The commands and subcommands that were added after the first semantics level, each with its level. An
+/// older release rejects an ACL rule that names them. A container stands for its subcommands too.
+const ADDED: &[(&str, u32)] = &[("HOTKEYS", 2), ("INSPECT|ALLOWED", 2), ("INSPECT|USAGE", 2)];
+
+fn is_added_after(level: u32, name: &[u8]) -> bool {
+    let container = name.split(|byte| *byte == b'|').next().unwrap_or_default();
+    let is_named =
+        |added: &str| [name, container].iter().any(|it| it.eq_ignore_ascii_case(added.as_bytes()));
+    ADDED.iter().any(|(added, at)| *at > level && is_named(added))
+}
 
 /// Redis commands that are not implemented. ACL rules may still name them.
 const UNIMPLEMENTED: [&str; 2] = ["MIGRATE", "RESTORE-ASKING"];
@@ -320,9 +331,9 @@ pub enum CommandKind {
     Subcommand,
 }
 
-/// Returns whether `name` is a node-local command or container, ignoring case.
-pub fn is_local(name: &[u8]) -> bool {
-    subcommands_of(name).is_some()
+/// Returns whether `name` is a node-local command or container at a semantics level, ignoring case.
+pub fn is_local(name: &[u8], level: u32) -> bool {
+    subcommands_of(name).is_some() && !is_added_after(level, name)
 }
 
 fn subcommands_of(name: &[u8]) -> Option<&'static str> {
@@ -362,8 +373,7 @@ impl<H> Table<H> {
 impl<H> CommandNames for AtLevel<'_, H> {
     fn kind_of(&self, name: &str) -> Option<CommandKind> {
         let Self(commands, level) = *self;
-        let is_later = |(added, at): &(&str, u32)| *at > level && added.eq_ignore_ascii_case(name);
-        command_kind(name, commands).filter(|_| !ADDED.iter().any(is_later))
+        command_kind(name, commands).filter(|_| !is_added_after(level, name.as_bytes()))
     }
 }
 

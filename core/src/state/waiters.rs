@@ -131,7 +131,7 @@ impl Waiter {
     }
 
     /// Returns the value that a request for a lock will store, which follows the key.
-    pub(super) fn lock_value(&self) -> Option<&[u8]> {
+    pub(crate) fn lock_value(&self) -> Option<&[u8]> {
         self.argv.get(2).filter(|_| self.awaits == AwaitedKeys::Absent).map(|value| &**value)
     }
 

@@ -175,7 +175,7 @@ impl<'a> View<'a> {
         let (location, item) = keyspace.find_item(INDEXED_DB, key)?;
         if access == Access::Returned {
             if self.counts_lookups {
-                local.stats.count_lookup(true);
+                local.stats.count_lookup(INDEXED_DB, key, true);
             }
             if local.lru.is_on() {
                 local.lru.record_read(keyspace, location, key);

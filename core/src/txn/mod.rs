@@ -156,7 +156,7 @@ impl<'a> View<'a> {
         let keys = keys.with_flags(argv).into_iter().flatten();
         for (at, _) in keys.filter(|(_, flags)| !is_overwrite(*flags)) {
             let is_hit = self.state.keyspace.live(self.db, argv[at], self.now.0).is_some();
-            (0..times).for_each(|_| self.state.local.stats.count_lookup(is_hit));
+            (0..times).for_each(|_| self.state.local.stats.count_lookup(self.db, argv[at], is_hit));
         }
     }
 
@@ -259,7 +259,7 @@ impl<'a> View<'a> {
             "WATCH would miss the next change to a key from a future revision"
         );
         if self.counts_lookups {
-            self.state.local.stats.count_lookup(found.is_some());
+            self.state.local.stats.count_lookup(self.db, key, found.is_some());
         }
         found
     }

@@ -54,7 +54,7 @@ impl Txn<'_> {
             return self.call_server_command(spec, argv);
         }
         let (table, name) = (self.commands.table, argv[0]);
-        let error = if forbidden.is_some() || local_commands::is_local(name) {
+        let error = if forbidden.is_some() || local_commands::is_local(name, self.state.level()) {
             NOT_ALLOWED_IN_SCRIPT
         } else if table.identify(argv).is_some() || argv.len() == 1 && table.is_container(name) {
             WRONG_ARITY_IN_SCRIPT

@@ -39,6 +39,7 @@ pub struct Status {
     synced_index: AtomicU64,
     history_bytes: AtomicU64,
     history_oldest_ms: AtomicU64,
+    history_flushes: Mutex<Vec<u64>>,
     disk_used_bytes: AtomicU64,
     disk_free_bytes: AtomicU64,
     last_backup_ms: AtomicU64,
@@ -135,6 +136,15 @@ impl Status {
         /// A voter that has not connected to this node since startup; 0 if there is none, or if
         /// this node has stopped waiting for it.
         awaited_voter, set_awaited_voter;
+    }
+
+    /// Returns the index of each database's last flush that the history can undo, oldest first.
+    pub fn history_flushes(&self) -> Vec<u64> {
+        lock(&self.history_flushes).clone()
+    }
+
+    pub(crate) fn set_history_flushes(&self, flushes: Vec<u64>) {
+        *lock(&self.history_flushes) = flushes;
     }
 
     /// Returns the Unix time in milliseconds of the last backup of any node, or 0 if none is known.

@@ -26,9 +26,13 @@ impl Driver {
         let local = self.config.members.iter().find(|it| it.id == self.meta.node_id).cloned();
         // On a node that has had no peers yet, a name that does not resolve is probably wrong.
         let (peer_bind, retries) = (self.config.peer_bind, self.meta.has_peers());
+        let peer_port = self.config.peer_port;
         let open = async move {
             let Some(local) = local else { return Ok(None) };
-            let (host, port) = (peer_bind.map_or(local.host, |it| it.to_string()), local.port);
+            let (host, port) = (
+                peer_bind.map_or(local.host, |it| it.to_string()),
+                peer_port.unwrap_or(local.port),
+            );
             let _ = status.set_wait_reason(&format!("resolving this node's host name, {host}"));
             let bound = loop {
                 match net.resolve(&host, port).await {

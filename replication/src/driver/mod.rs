@@ -93,6 +93,8 @@ pub struct ReplicationConfig {
     pub members: Vec<Member>,
     /// The address to listen on for peers. With `None`, it is this node's host in `members`.
     pub peer_bind: Option<IpAddr>,
+    /// The port to listen on for peers. With `None`, it is this node's port in `members`.
+    pub peer_port: Option<u16>,
     /// Whether a node with an empty directory waits to be added to a cluster instead of
     /// bootstrapping one.
     pub joins: bool,
@@ -590,6 +592,7 @@ impl RunningDriver {
                 self.status.set_disk_used_bytes(summary.used_bytes);
                 self.status.set_disk_free_bytes(summary.free_bytes);
                 self.status.set_history_oldest_ms(summary.oldest_ms);
+                self.status.set_history_flushes(summary.flushes);
             }
             LogEvent::PurgeStarted { index } => self.begin_purge(index),
             LogEvent::Purged { ticket } => self.status.set_purged_ticket(ticket),

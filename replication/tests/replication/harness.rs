@@ -544,6 +544,7 @@ pub fn config(id: u64, members: &[u64]) -> ReplicationConfig {
         },
         members: members.iter().map(member).collect(),
         peer_bind: None,
+        peer_port: None,
         joins: false,
         secret: secret(),
         log: LogConfig {

@@ -177,7 +177,11 @@ fn deluser(_: &Config, argv: &[&[u8]]) -> Result<Argv> {
 }
 
 fn dryrun(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
-    let (name, args) = (argv[2], &argv[3..]);
+    check_permission(node, argv[2], &argv[3..])
+}
+
+/// Returns OK if the user `name` may run a command, and otherwise the reason as a string.
+pub(super) fn check_permission(node: &Context<'_>, name: &[u8], args: &[&[u8]]) -> LocalOutcome {
     let Some(user) = node.machine().users().get(name) else {
         return Err(ReplyError::new([b"ERR User '", name, b"' not found"].concat()));
     };

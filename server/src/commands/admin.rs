@@ -173,7 +173,7 @@ fn config_get(_: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalO
 
 fn config_resetstat(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     node.front.stats.reset(node.front.env.now());
-    node.replica.reset_statistics();
+    node.replica.reset_statistics(node.front.env.now());
     node.rdb_saves.reset_statistics();
     Ok(Reply::Ok)
 }

@@ -1,23 +1,28 @@
 //! `INSPECT`: what the web console shows and no Redis command reports. Each subcommand has a
 //! bounded cost, and reads this node's copy of the state without waiting for the leader.
 
+use steadfast_console::escape;
 use steadfast_core::acl::AclRequest;
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::base::glob;
 use steadfast_core::base::reply::Reply;
 use steadfast_core::machine::ScannedKey;
+use steadfast_core::machine::key_activity::PrefixUsage;
 use steadfast_core::machine::shard::NOT_A_SHARD;
 use steadfast_core::spec::{
-    Arity, CommandFamily, CommandGroup, CommandSpec, KeyFlags, Keys, categories, flags,
+    Arity, CommandFamily, CommandGroup, CommandSpec, Flags, KeyFlags, Keys, categories, flags,
 };
+use steadfast_status::{HotKey, PrefixRow, UsageReply};
 
 use super::LocalHandler::{self, Plain};
+use super::acl::check_permission;
 use super::help::help;
 use super::key_groups::{GroupId, KeyGroups};
 use super::replies::{integer, map};
-use super::{Context, LocalOutcome};
+use super::{Context, LocalOutcome, hot_keys};
 use crate::client::session::Session;
 use crate::info::status::{shards_reply, status_reply};
+use crate::replica::activity_window::TimedActivity;
 use crate::stats::events::Event;
 use crate::stats::timeline::Period;
 
@@ -25,6 +30,9 @@ use crate::stats::timeline::Period;
 const COUNT_MAX: u64 = 1000;
 /// Longer key names are left out of the lists, so that a reply stays small.
 const KEY_BYTES_MAX: usize = 1024;
+/// How many waiters of a lock are listed, and how much of the value of each.
+const LISTED_WAITERS_MAX: usize = 20;
+const WAITER_BYTES_MAX: usize = 64;
 
 const INVALID_COUNT: ReplyError = ReplyError::from_static("ERR count must be between 1 and 1000");
 
@@ -54,6 +62,18 @@ const KEY: CommandSpec<LocalHandler> = CommandSpec {
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Server,
     commands: &[
+        CommandSpec {
+            name: "INSPECT|ALLOWED",
+            arity: Arity::AtLeast(3),
+            // It needs no permission. The handler checks the login.
+            flags: flags!(NO_AUTH | NO_MULTI),
+            handler: Plain(|session, node, argv| allowed(session, node, argv)),
+            summary: "Reports whether the connection's user may run a command, without running it.",
+            syntax: "command [arg [arg ...]]",
+            since: "0.3.0",
+            complexity: "O(1)",
+            ..AWAITED
+        },
         AWAITED,
         CommandSpec {
             name: "INSPECT|EVENTS",
@@ -146,8 +166,54 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             complexity: "O(N) for N nodes and users",
             ..AWAITED
         },
+        CommandSpec {
+            name: "INSPECT|USAGE",
+            arity: Arity::Exactly(2),
+            handler: Plain(|session, node, _| {
+                Ok(Reply::bulk_owned(usage(session, node).to_json()))
+            }),
+            summary: "Reports the keys, memory, hits, misses and evictions by prefix, and the hottest keys, as JSON.",
+            syntax: "",
+            since: "0.3.0",
+            complexity: "O(1)",
+            ..AWAITED
+        },
     ],
 };
+
+fn allowed(session: &Session, node: &Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
+    let (is_serving, login) = (node.front.lifecycle.is_serving(), &session.login);
+    node.view().access().check_authenticated(is_serving, login.is_authenticated(), Flags::ADMIN)?;
+    Ok(integer(matches!(check_permission(node, login.name(), &argv[2..]), Ok(Reply::Ok))))
+}
+
+fn usage(session: &Session, node: &Context<'_>) -> UsageReply {
+    let TimedActivity { activity, since, until } = node.replica.key_activity(node.front.env.now());
+    let may_list = key_filter(session, node);
+    let row = |PrefixUsage { prefix, amounts: [keys, bytes, hits, misses, evictions] }| PrefixRow {
+        prefix: escape(prefix),
+        keys,
+        bytes,
+        hits,
+        misses,
+        evictions,
+    };
+    let (total, prefixes) = node.machine().prefix_usage(&activity, 0, &may_list);
+    let hottest = activity.hottest().into_iter().filter(|(_, name, _)| may_list(name));
+    let hottest = hottest.take(hot_keys::COUNT_MAX).map(|(db, name, reads)| HotKey {
+        name: escape(name),
+        db,
+        reads,
+    });
+    let mut reply = UsageReply {
+        milliseconds: until.saturating_sub(since).as_millis() as u64,
+        total: row(total),
+        prefixes: prefixes.into_iter().map(row).collect(),
+        hottest: hottest.collect(),
+    };
+    reply.sort();
+    reply
+}
 
 fn shards(session: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome {
     Ok(Reply::bulk_owned(shards_reply(node.view(), session).ok_or(NOT_A_SHARD)?.to_json()))
@@ -195,6 +261,8 @@ fn events(_: &mut Session, node: &mut Context<'_>, _: &[&[u8]]) -> LocalOutcome 
 fn key(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOutcome {
     let usage = node.machine().key_usage(session.db, argv[2]);
     let now = node.replica.log_time(&node.front.env);
+    let line = node.machine().lock_waiters(session.db, argv[2]).take(LISTED_WAITERS_MAX);
+    let line = line.map(|value| Reply::bulk_owned(&value[..value.len().min(WAITER_BYTES_MAX)]));
     Ok(map([
         ("type", Reply::bulk_owned(usage.type_name.map_or("none", |it| it.name()))),
         ("ttl", usage.expires_at.map_or(Reply::Nil, |at| integer(at.0.saturating_sub(now.0)))),
@@ -202,6 +270,7 @@ fn key(session: &mut Session, node: &mut Context<'_>, argv: &[&[u8]]) -> LocalOu
         ("waiters", integer(usage.waiters)),
         ("pending", integer(usage.pending_jobs)),
         ("deadletter", usage.dead_letter.map_or(Reply::Nil, Reply::bulk_owned)),
+        ("line", Reply::Array(line.collect())),
     ]))
 }
 
@@ -298,7 +367,10 @@ fn count(argument: &[u8]) -> Result<usize, ReplyError> {
 
 /// Leaves out the keys that the user may not inspect. Otherwise an open console would be denied each
 /// of them at every refresh, and would push all other entries out of `ACL LOG`.
-fn key_filter<'a>(session: &Session, node: &'a Context<'_>) -> impl Fn(&[u8]) -> bool + use<'a> {
+pub(super) fn key_filter<'a>(
+    session: &Session,
+    node: &'a Context<'_>,
+) -> impl Fn(&[u8]) -> bool + use<'a> {
     let user = node.machine().users().get(session.login.name());
     move |key| {
         user.is_some_and(|user| {

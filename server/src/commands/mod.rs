@@ -16,6 +16,7 @@ mod context;
 mod cursor;
 mod debug;
 mod help;
+mod hot_keys;
 mod inspect;
 mod key_groups;
 mod key_specs;
@@ -146,6 +147,7 @@ pub const FAMILIES: &[CommandFamily<LocalHandler>] = &[
     command::FAMILY,
     memory::FAMILY,
     monitor::FAMILY,
+    hot_keys::FAMILY,
     inspect::FAMILY,
     acl::FAMILY,
     admin::FAMILY,

@@ -176,7 +176,7 @@ pub(super) const SOCKETS: &[Directive] = &[
         ValueSyntax::Text("address"),
         "IP address to listen on for other nodes. `*` means all IPv4 addresses and `::*` all IPv6 \
          addresses. The default is this node's host in `cluster`, which must then resolve to a \
-         local address at startup. The port is always the one in `cluster`",
+         local address at startup",
         Effect::Startup(Custom(
             |c| c.peer_bind.map_or_default(|address| address.to_string()),
             |c, text| {
@@ -186,6 +186,13 @@ pub(super) const SOCKETS: &[Directive] = &[
                 Ok(())
             },
         )),
+    ),
+    directive(
+        "peer-port",
+        ValueSyntax::Number(0, u16::MAX as i64),
+        "port to listen on for other nodes, if a proxy or a port mapping forwards this node's port in \
+         `cluster` to another one. 0 means the port in `cluster`",
+        Effect::Startup(Parsed(|c| &c.peer_port, |c| &mut c.peer_port)),
     ),
     directive(
         "bind-source-addr",

@@ -113,6 +113,8 @@ pub struct Config {
     pub bind_source_addr: Option<IpAddr>,
     /// The address to listen on for peers. With `None`, it is this node's host in `members`.
     pub peer_bind: Option<IpAddr>,
+    /// The port to listen on for peers. With 0, it is this node's port in `members`.
+    pub peer_port: u16,
     /// TLS settings for client and peer connections.
     pub tls: TlsSettings,
     /// Data directory.
@@ -274,6 +276,7 @@ impl Default for Config {
             tcp_backlog: 511,
             bind_source_addr: None,
             peer_bind: None,
+            peer_port: 0,
             tls: TlsSettings::default(),
             dir: "./data".to_owned(),
             persistence: Persistence::default(),
@@ -555,6 +558,7 @@ impl Config {
             node,
             members: self.members.clone(),
             peer_bind: self.peer_bind,
+            peer_port: Some(self.peer_port).filter(|port| *port != 0),
             joins: self.join,
             secret: self.cluster_secret.clone(),
             log: self.log_config(),

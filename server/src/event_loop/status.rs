@@ -29,6 +29,7 @@ impl EventLoop {
     pub(super) fn update_status(&mut self) {
         let now = self.front.env.now();
         self.sample_stats(now);
+        self.replica.advance_key_activity(&self.front);
         self.announce_status(now);
         self.announce_leader();
         if self.health_log.is_due(now) {

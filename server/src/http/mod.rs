@@ -102,7 +102,7 @@ impl Monitoring {
     /// so it is normal to get no reports at first.
     pub async fn wait_for_event_loop(&self) {
         let (sender, receiver) = oneshot::channel();
-        if self.report_requests.send(sender).await.is_ok()
+        if self.report_requests.send(ReportRequest { has_prefixes: false, sender }).await.is_ok()
             && let Ok(report) = receiver.await
         {
             self.node_status.get_or_init(|| (report.node, report.status));
@@ -110,9 +110,9 @@ impl Monitoring {
     }
 
     /// Requests a report from the event loop. Returns `None` if it does not arrive in time.
-    async fn request_report(&self) -> Option<NodeReport> {
+    async fn request_report(&self, has_prefixes: bool) -> Option<NodeReport> {
         let (sender, receiver) = oneshot::channel();
-        self.report_requests.try_send(sender).ok()?;
+        self.report_requests.try_send(ReportRequest { has_prefixes, sender }).ok()?;
         timeout(REPORT_TIMEOUT, receiver).await.ok()?.ok()
     }
 
@@ -125,7 +125,7 @@ impl Monitoring {
         if !self.has_started() {
             return Err(NotReady::Starting);
         }
-        let report = self.request_report().await.ok_or(NotReady::Busy)?;
+        let report = self.request_report(false).await.ok_or(NotReady::Busy)?;
         report.readiness_problem().map_or(Ok(()), |it| Err(NotReady::Problem(it.message.clone())))
     }
 
@@ -140,13 +140,14 @@ async fn scrape(
     clock: Arc<dyn Clock>,
     shard: Option<String>,
 ) -> Response {
-    let report = node.request_report().await;
+    let report = node.request_report(true).await;
     let mut families = MetricFamilies::new(shard);
     let up = f64::from(u8::from(report.is_some()));
     families.gauge("redis_up", "Whether the event loop responded to this scrape", up);
     if let Some(report) = &report {
         metrics::redis::add(&mut families, &report.info);
         metrics::raft::add_report(&mut families, report);
+        metrics::prefixes::add(&mut families, &report.prefixes);
         report.shard.iter().for_each(|shard| metrics::shard::add(&mut families, shard));
     }
     if let Some((id, status)) = node.node_status.get() {
@@ -166,7 +167,7 @@ async fn health(State(node): State<Arc<Monitoring>>) -> Result<Response, NotRead
     if !node.has_started() {
         return Ok(text_response(StatusCode::OK, "ok: starting"));
     }
-    node.request_report().await.ok_or(NotReady::Busy)?;
+    node.request_report(false).await.ok_or(NotReady::Busy)?;
     Ok(text_response(StatusCode::OK, "ok"))
 }
 

@@ -93,6 +93,8 @@ fn history(node: NodeView<'_>, out: &mut SectionFields) {
     let reach_ms =
         if oldest_ms == 0 { 0 } else { node.front.env.wall_ms().saturating_sub(oldest_ms) };
     out.put("history_seconds", reach_ms / 1000);
+    let flushes: Vec<String> = status.history_flushes().iter().map(u64::to_string).collect();
+    out.put("history_flushes", flushes.join(","));
     out.put("history_purged_ticket", status.purged_ticket());
     out.put(
         "snapshot_step_usec_max",

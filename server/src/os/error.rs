@@ -16,7 +16,8 @@ pub enum DirectoryError {
     #[error("cannot read the data directory {dir}: {source}.")]
     Unreadable { dir: String, source: io::Error },
     #[error(
-        "the data directory {0} is held by another process. Nothing was changed. Stop that process, or use another directory."
+        "the data directory {0} is held by another process. Nothing was changed. Stop that process, or use another directory. \
+         A server for tests needs none with --appendonly no --save \"\"."
     )]
     Locked(String),
 }

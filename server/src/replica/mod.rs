@@ -13,6 +13,7 @@
 //! their own state. The event loop owns and drives them. They call into `Replica`, but `Replica`
 //! does not depend on them.
 
+pub(crate) mod activity_window;
 mod apply;
 mod blocked;
 mod cancellations;
@@ -65,6 +66,7 @@ pub(crate) use scrub::Scrubber;
 pub(crate) use startup::Startup;
 pub(crate) use wait::DeferredCommands;
 
+use activity_window::ActivityWindow;
 use blocked::BlockedRequests;
 use early_messages::EarlyMessages;
 use evicted_prefixes::EvictedPrefixes;
@@ -101,6 +103,7 @@ pub(crate) struct Replica {
     /// The sequence number of the last `Control::MakeRoom`.
     room_sequence: u64,
     evicted_prefixes: EvictedPrefixes,
+    pub(crate) activity_window: ActivityWindow,
     pops: PopReports,
     awaited: AwaitedReplies,
     progress: StallTracker,
@@ -140,6 +143,7 @@ impl Replica {
             compressor: compression::Compressor::default(),
             room_sequence: 0,
             evicted_prefixes: EvictedPrefixes::default(),
+            activity_window: ActivityWindow::default(),
             awaited: AwaitedReplies::new(),
             progress: StallTracker::default(),
             reads: PendingReads::new(),
@@ -304,8 +308,9 @@ impl Replica {
     }
 
     /// Implements CONFIG RESETSTAT.
-    pub(crate) fn reset_statistics(&mut self) {
+    pub(crate) fn reset_statistics(&mut self, now: Duration) {
         self.machine.reset_statistics();
+        self.restart_key_activity(now);
     }
 
     /// Asks the Raft driver to close the log. The driver reports back once it has stopped.

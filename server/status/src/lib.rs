@@ -1,7 +1,7 @@
 //! The status that a node reports as JSON, and the rules that derive the health of a cluster from it.
 //! The server writes these documents, and the tools and the console read them.
 //!
-//! `node` is the reply to `INSPECT STATUS`, and `shards` the reply to `INSPECT SHARDS`. [`assess`]
+//! `node`, `shards` and `usage` are the replies to `INSPECT STATUS`, `SHARDS` and `USAGE`. [`assess`]
 //! combines the replies of the members of one Raft group. docs/membership.md defines its results.
 //!
 //! # Example
@@ -18,6 +18,7 @@ mod assessment;
 mod loading;
 mod node;
 mod shards;
+mod usage;
 
 pub use assessment::{
     AssessedNode, Assessment, Condition, Contact, Health, Probe, assess, list_once,
@@ -27,6 +28,7 @@ pub use node::{
     ListedMember, NO_QUORUM, NodeStatus, PeerTrust, Problem, Role, Severity, StatusReply, Usage,
 };
 pub use shards::{CrossSlotRequest, ListedNode, ListedShard, OpenMove, ShardMemory, ShardsReply};
+pub use usage::{HotKey, PrefixRow, UsageReply};
 
 /// Defines the conversions in this crate, so that the binary has one copy of the generic code.
 macro_rules! json_documents {
@@ -45,4 +47,4 @@ macro_rules! json_documents {
     )*};
 }
 
-json_documents!(NodeStatus, StatusReply, ShardsReply);
+json_documents!(NodeStatus, StatusReply, ShardsReply, UsageReply);

@@ -99,7 +99,7 @@ def test_archive_and_image_have_the_same_static_binary(architecture):
     assert shell(f"docker image inspect --format '{{{{.Architecture}}}}' steadfast:{VERSION}") == architecture
     shell("cmp archive/steadfast image/usr/local/bin/steadfast")
     assert "INTERP" not in shell("readelf --program-headers archive/steadfast image/bin/busybox")
-    assert shell(f"{EMULATORS[architecture]} archive/steadfast --version") == f"steadfast {VERSION}"
+    assert shell(f"{EMULATORS[architecture]} archive/steadfast --version").endswith(f") {VERSION}")
     assert {*shell(f"{EMULATORS[architecture]} image/bin/busybox --list").split(), "busybox"} == set(os.listdir("image/bin"))
 
 

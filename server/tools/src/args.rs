@@ -39,7 +39,8 @@ const LOAD_EXIT_CODES: &str =
 
 /// A Redis-compatible replicated cache with durable writes and locks.
 #[derive(Debug, Parser)]
-#[command(name = "steadfast", version)]
+// Test harnesses such as pytest-redis take the first number for the version of Redis.
+#[command(name = "steadfast", version = format!("(Redis {REDIS_VERSION}) {}", env!("CARGO_PKG_VERSION")))]
 pub(crate) struct CommandLine {
     /// The command to run (default: `server`).
     #[command(subcommand)]
@@ -133,6 +134,8 @@ pub(crate) enum Command {
     /// Show the health of a node, its cluster, or all shards. Exits with 0 if it is healthy, 1 if degraded,
     /// 2 if critical and 3 if unknown.
     Status(StatusArgs),
+    /// Show the keys, memory, hits, misses and evictions of each prefix, and the hottest keys.
+    Prefixes(StatusArgs),
     /// Show cluster status, transfer leadership, or change membership.
     Cluster(Box<ClusterArgs>),
     /// Create, add or remove shards, move slots between them, or show their status.
@@ -194,7 +197,7 @@ impl Command {
     /// Returns the connection options, if the subcommand connects to a node.
     fn node_mut(&mut self) -> Option<&mut NodeArgs> {
         match self {
-            Self::Status(args) => Some(&mut args.node),
+            Self::Status(args) | Self::Prefixes(args) => Some(&mut args.node),
             Self::Cluster(args) => Some(&mut args.node),
             Self::Shard(args) => Some(&mut args.node),
             Self::Backup(args) => Some(&mut args.node),
@@ -227,7 +230,7 @@ pub(crate) struct ServerArgs {
     pub(crate) args: Vec<String>,
 }
 
-/// Flags of `steadfast status`.
+/// Flags of `steadfast status` and `steadfast prefixes`.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
     /// The node to contact.
@@ -301,7 +304,7 @@ mod tests {
 
     #[test]
     fn tools_share_the_connection_options() {
-        let tools = "status, cluster status, shard status, backup file, restore file, import file, history purge";
+        let tools = "status, prefixes, cluster status, shard status, backup file, restore file, import file, history purge";
         for tool in tools.split(", ") {
             for options in ["-h db -p 7 --user me -a p@ss --tls", "-u rediss://me:p%40ss@db:7"] {
                 let line = format!("steadfast {tool} {options}");

@@ -59,6 +59,7 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         Command::Check { path } => check::run(&path),
         Command::Inspect(target) => inspect::run(&target),
         Command::Status(args) => shard::status::run_for_any_node(&args.node, args.json),
+        Command::Prefixes(args) => cluster::prefixes::run(&args.node, args.json),
         Command::Cluster(args) => cluster::run(&args),
         Command::Shard(args) => shard::run(&args),
         // The nodes must be able to use the directories that this process creates.

@@ -129,7 +129,7 @@ fn protected_call(arguments: Arguments<'_>) -> Result<Results<'_>> {
 fn acl_check_cmd(arguments: Arguments<'_>) -> Result<Results<'_>> {
     let (command, meter) = (command(arguments).map_err(Error::Reply)?, arguments.lua.meter());
     meter.charge(SLOW_CALL_INSTRUCTIONS);
-    if !is_known(&command) {
+    if !is_known(&command, meter.with_host(|host| host.level())) {
         return Err(reply_error("ERR Invalid command passed to redis.acl_check_cmd()"));
     }
     let (is_allowed, instructions) = meter.with_host(|host| host.may_call(&command));
@@ -138,12 +138,12 @@ fn acl_check_cmd(arguments: Arguments<'_>) -> Result<Results<'_>> {
 }
 
 /// Returns whether the command exists, even if scripts cannot call it.
-fn is_known(command: &[&[u8]]) -> bool {
+fn is_known(command: &[&[u8]], level: u32) -> bool {
     let name = command[0];
     if TABLE.is_container(name) {
         return command.len() == 1 || TABLE.identify(command).is_some();
     }
-    TABLE.identify(command).is_some() || local_commands::is_local(name)
+    TABLE.identify(command).is_some() || local_commands::is_local(name, level)
 }
 
 fn sha1hex(arguments: Arguments<'_>) -> Result<Results<'_>> {

@@ -13,6 +13,7 @@ mod evictable;
 mod groups;
 mod level_1;
 mod patterns;
+pub(crate) mod prefix_usage;
 mod protection;
 mod report;
 mod search;
@@ -33,6 +34,7 @@ use core::ops::RangeInclusive;
 use protection::{Pool, Protection, ProtectionLimits};
 
 use super::load::{KeyId, RecordedWrite};
+use super::local::key_activity::KeyEvent;
 use super::notify::{EventClass, notify};
 use super::settings::InvalidSettingValue;
 use super::tables::indexes::room_for_backfills;
@@ -351,6 +353,8 @@ pub(crate) fn evict_key(state: &mut State, location: Location, key: &[u8]) {
         }
     }
     state.local.counters.evicted_keys += 1;
+    let number = state.local.counters.evicted_keys;
+    state.local.stats.sampler.offer(KeyEvent::Eviction, number, location.db, key);
     state
         .local
         .writes

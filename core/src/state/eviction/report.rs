@@ -12,9 +12,9 @@ use crate::keyspace::classes::Stratum;
 const NAMES_MAX: usize = 64;
 const SAMPLE_KEYS: usize = 1024;
 /// A prefix is shown only if this many stored keys have it.
-const SHARING_KEYS_MIN: usize = 16;
+pub(super) const SHARING_KEYS_MIN: usize = 16;
 /// A prefix ends before a part that fewer than one of this many keys have.
-const SHARING_DIVISOR: usize = 8;
+pub(super) const SHARING_DIVISOR: usize = 8;
 
 /// An even selection of the keys without a TTL that were evicted since the last report.
 #[derive(Debug, Default)]

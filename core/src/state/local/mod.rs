@@ -2,6 +2,7 @@
 //! This data differs between replicas, so it must never affect the replicated state or the result
 //! of a script that all replicas run.
 
+pub(crate) mod key_activity;
 mod last_expansion;
 pub(super) mod lazy_free;
 pub(crate) mod lru;

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use core::cell::Cell;
 
+use super::key_activity::{ActivitySampler, KeyEvent};
 use crate::keyspace::Database;
 
 /// `keyspace_hits` and `keyspace_misses`.
@@ -85,6 +86,7 @@ pub struct Statistics {
 #[derive(Debug, Default)]
 pub struct KeyspaceStats {
     lookups: Cell<LookupCounts>,
+    pub(crate) sampler: ActivitySampler,
     changes: u64,
     flushes: u64,
     flushed: FlushedKeys,
@@ -93,10 +95,17 @@ pub struct KeyspaceStats {
 }
 
 impl KeyspaceStats {
-    pub(crate) fn count_lookup(&self, is_hit: bool) {
-        let LookupCounts { hits, misses } = self.lookups.get();
-        let (hit, miss) = (u64::from(is_hit), u64::from(!is_hit));
-        self.lookups.set(LookupCounts { hits: hits + hit, misses: misses + miss });
+    #[inline]
+    pub(crate) fn count_lookup(&self, db: usize, key: &[u8], is_hit: bool) {
+        let mut counts = self.lookups.get();
+        if is_hit {
+            counts.hits += 1;
+            self.sampler.offer(KeyEvent::Hit, counts.hits, db, key);
+        } else {
+            counts.misses += 1;
+            self.sampler.offer(KeyEvent::Miss, counts.misses, db, key);
+        }
+        self.lookups.set(counts);
     }
 
     /// Returns `keyspace_hits` and `keyspace_misses`.
@@ -106,8 +115,12 @@ impl KeyspaceStats {
 
     /// Resets the lookup counts to `before`. Used to discard lookups that another run or another node
     /// counts.
+    #[inline]
     pub fn reset_lookups(&self, before: LookupCounts) {
-        self.lookups.set(before);
+        if self.lookups.replace(before) != before {
+            self.sampler.discard_after(KeyEvent::Hit, before.hits);
+            self.sampler.discard_after(KeyEvent::Miss, before.misses);
+        }
     }
 
     pub(in crate::state) const fn count_changes(&mut self, count: u64) {

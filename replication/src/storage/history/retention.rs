@@ -47,12 +47,14 @@ pub struct HistoryPolicy {
 }
 
 /// The size and extent of a node's history, and the space on its disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HistorySummary {
     /// The total size of the history files.
     pub bytes: u64,
     /// The Unix time in milliseconds of the oldest recoverable state, or 0 if there is none.
     pub oldest_ms: u64,
+    /// The index of each database's last flush, if the state before it is recoverable.
+    pub flushes: Vec<u64>,
     /// Whether the disk would lack space for the next files even without the history.
     pub is_space_low: bool,
     /// The approximate size of the log, the snapshots and the history.
@@ -197,7 +199,12 @@ impl RetainedFiles {
             LogStart::At(ms) => ms,
             _ => saved.min().unwrap_or(0),
         };
-        HistorySummary { bytes: self.bytes(), oldest_ms, ..HistorySummary::default() }
+        let bases = self.snapshots.keys().copied().chain(current.iter().map(|it| it.meta.index));
+        let oldest = bases.chain((self.log_start != LogStart::Missing).then_some(0)).min();
+        let is_recoverable =
+            |index: &u64| oldest_ms > 0 && oldest.is_some_and(|base| base < *index);
+        let flushes = self.flushes.iter().map(|flush| flush.index).filter(is_recoverable).collect();
+        HistorySummary { bytes: self.bytes(), oldest_ms, flushes, ..HistorySummary::default() }
     }
 
     /// Drops what exceeds the limits, and the files that no replay needs. The current log begins

@@ -1039,7 +1039,8 @@ impl LogWriter {
 
     async fn report_history(&mut self) {
         let summary = self.store.history_summary();
-        if std::mem::replace(&mut self.reported_history, summary) != summary {
+        if self.reported_history != summary {
+            self.reported_history.clone_from(&summary);
             self.report(LogEvent::History(summary)).await;
         }
     }

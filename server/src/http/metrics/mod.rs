@@ -6,9 +6,11 @@
 //! block the scrape.
 //!
 //! `exposition` writes the text format, `redis` converts INFO fields to metrics, and `raft` defines
-//! the metrics that are specific to Steadfast. `shard` adds those of a shard.
+//! the metrics that are specific to Steadfast. `shard` adds those of a shard, and `prefixes` those
+//! by prefix.
 
 pub(super) mod exposition;
+pub(super) mod prefixes;
 pub(super) mod raft;
 pub(super) mod redis;
 pub(super) mod shard;
@@ -24,8 +26,12 @@ use crate::info::health;
 use crate::info::{self, InfoField, NodeView};
 use crate::stats::Counter;
 
-/// A request from the HTTP thread for a report. It is the channel for the response.
-pub(super) type ReportRequest = oneshot::Sender<NodeReport>;
+/// A request from the HTTP thread for a report.
+pub(super) struct ReportRequest {
+    /// A health check needs no metrics by prefix.
+    pub(super) has_prefixes: bool,
+    pub(super) sender: oneshot::Sender<NodeReport>,
+}
 
 /// The state of the node, as reported by the event loop.
 pub(super) struct NodeReport {
@@ -48,6 +54,7 @@ pub(super) struct NodeReport {
     proposals_in_flight: usize,
     pub(super) status: Arc<Status>,
     pub(super) shard: Option<shard::ShardReport>,
+    pub(super) prefixes: prefixes::PrefixValues,
 }
 
 impl NodeReport {
@@ -62,15 +69,18 @@ pub(super) async fn serve_reports(
     event_loop: SharedEventLoop,
     mut requests: mpsc::Receiver<ReportRequest>,
 ) {
-    while let Some(sender) = requests.recv().await {
+    let mut metrics = prefixes::PrefixMetrics::default();
+    while let Some(ReportRequest { has_prefixes, sender }) = requests.recv().await {
         // Skip requests that timed out while a long command was running.
         if !sender.is_closed() {
-            let _ = sender.send(report(event_loop.borrow().view()));
+            let event_loop = event_loop.borrow();
+            let prefixes = has_prefixes.then(|| metrics.update(event_loop.view()));
+            let _ = sender.send(report(event_loop.view(), prefixes.unwrap_or_default()));
         }
     }
 }
 
-fn report(node: NodeView<'_>) -> NodeReport {
+fn report(node: NodeView<'_>, prefixes: prefixes::PrefixValues) -> NodeReport {
     let sections = info::fields(node, None, &[b"everything"]);
     NodeReport {
         node: node.replica.node_id(),
@@ -85,5 +95,6 @@ fn report(node: NodeView<'_>) -> NodeReport {
         proposals_in_flight: node.replica.proposals().proposals_inflight(),
         status: node.replica.shared_status(),
         shard: shard::ShardReport::take(node),
+        prefixes,
     }
 }

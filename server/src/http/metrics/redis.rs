@@ -111,6 +111,8 @@ const FIELDS: &[MetricMapping] = &[
     ("aof_base_size", "redis_aof_base_size_bytes", Gauge, 1.0),
     ("aof_pending_bio_fsync", "redis_aof_pending_bio_fsync", Gauge, 1.0),
     ("aof_delayed_fsync", "redis_aof_delayed_fsync", Gauge, 1.0),
+    ("disk_used_bytes", "steadfast_disk_used_bytes", Gauge, 1.0),
+    ("disk_free_bytes", "steadfast_disk_free_bytes", Gauge, 1.0),
     ("snapshot_step_usec_max", "steadfast_snapshot_step_max_seconds", Gauge, MICROSECOND),
     // ---- Stats ----
     ("total_connections_received", "redis_connections_received_total", Counter, 1.0),

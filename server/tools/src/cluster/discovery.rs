@@ -177,7 +177,7 @@ fn loading_reason(error: &io::Error) -> Option<LoadingReason> {
 }
 
 /// Sends a command and returns its text reply.
-fn query_text(connection: &mut Connection, command: &[&str]) -> io::Result<String> {
+pub(super) fn query_text(connection: &mut Connection, command: &[&str]) -> io::Result<String> {
     let reply = connection
         .call(command)
         .map_err(|error| io::Error::new(error.kind(), io_error_message(&error)))?;

@@ -1,13 +1,14 @@
 //! `steadfast cluster`: cluster administration through ordinary client commands.
 //!
 //! `discovery` finds the nodes and fetches their reports, `status` prints the cluster's health,
-//! and `members` changes the membership.
+//! `prefixes` the use of its keys, and `members` changes the membership.
 #![allow(clippy::print_stdout)] // command-line tool
 
 pub(crate) mod args;
 pub(crate) mod discovery;
 mod error;
 mod members;
+pub(crate) mod prefixes;
 pub(crate) mod status;
 
 use std::process::ExitCode;

@@ -1,10 +1,15 @@
 //! The modes that scan all keys: `--scan`, `--bigkeys`, `--memkeys` and `--hotkeys`. They are
 //! read-only and work in small batches.
 
+use std::fmt::Display;
 use std::thread::sleep;
 
+use steadfast_console::unescape;
+use steadfast_core::base::error::ReplyError;
+use steadfast_core::base::glob;
 use steadfast_core::base::quoting::quoted;
 use steadfast_server::resp::Frame;
+use steadfast_status::UsageReply;
 
 use super::CliError;
 use super::interrupts::Interrupts;
@@ -256,7 +261,30 @@ fn sizes(
     Ok(sized)
 }
 
-/// Finds the most frequently used keys according to the server's LFU counters.
+/// Prints the keys that the node has seen read most. Returns false if the server does not report that.
+fn print_most_read(session: &mut Session) -> Result<bool, CliError> {
+    let reply = session.call(&["INSPECT", "USAGE"])?;
+    let Some(usage) = reply.text().and_then(UsageReply::from_json) else { return Ok(false) };
+    let keys = usage.hottest.iter().filter(|key| i64::from(key.db) == session.options.db);
+    let keys = keys.map(|key| (key.reads, unescape(&key.name)));
+    let keys = keys.filter(|(_, name)| {
+        session.options.pattern.as_ref().is_none_or(|it| glob::matches(it, name))
+    });
+    let lines = keys
+        .take(HOT_KEYS_MAX)
+        .map(|(reads, name)| hot_key_line(reads, &String::from_utf8_lossy(&quoted(&name))));
+    let (seconds, lines) = (usage.milliseconds.div_ceil(1000), lines.collect::<String>());
+    write_stdout(format!(
+        "\n-------- summary -------\n\nCounted the reads on this node in the last {seconds} s.\n{lines}"
+    ))?;
+    Ok(true)
+}
+
+fn hot_key_line(counter: impl Display, key: &str) -> String {
+    format!("hot key found with counter: {counter}\tkeyname: {key}\n")
+}
+
+/// Finds the most frequently used keys according to the server's LFU counters, or else its sample of reads.
 pub(super) fn hottest(session: &mut Session) -> Result<(), CliError> {
     let total = print_header(session, "hot")?;
     let mut scanner = KeyScanner::new();
@@ -275,6 +303,11 @@ pub(super) fn hottest(session: &mut Session) -> Result<(), CliError> {
             let frequency = match reply {
                 Frame::Int(counter) => counter,
                 Frame::Error(text) if !text.starts_with(b"ERR no such key") => {
+                    if ReplyError::new(text.clone()) == ReplyError::FREQUENCY_NOT_TRACKED
+                        && print_most_read(session)?
+                    {
+                        return Ok(());
+                    }
                     return Err(CliError::failed(format!(
                         "Error: {}",
                         String::from_utf8_lossy(&text)
@@ -299,7 +332,7 @@ pub(super) fn hottest(session: &mut Session) -> Result<(), CliError> {
     }
     let mut out = vec![summary(&scanner, &percent, sampled)];
     for (frequency, key) in hottest.iter().rev() {
-        out.push(format!("hot key found with counter: {frequency}\tkeyname: {key}\n"));
+        out.push(hot_key_line(frequency, key));
     }
     write_stdout(out.concat())
 }

@@ -397,7 +397,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
     flag(
         &["--hotkeys"],
-        "Find the most frequently used keys. Requires an LFU maxmemory-policy.",
+        "Find the most frequently used keys. Without an LFU maxmemory-policy, these are the keys that were recently read most.",
         |options| mode(options, Mode::HotKeys),
     ),
     flag(&["--scan"], "Print every key name, iterating with SCAN.", |options| {
