@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use axum::body::to_bytes;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::failure::{Failure, Result};
+use crate::guard::header;
 use crate::page_request::{DataConnection, PageRequest};
+use crate::text::url;
 
 /// The only page whose commands cover all shards.
 pub(crate) const INDEXES_TAB: &str = "/indexes";
@@ -43,7 +46,7 @@ impl Page {
             Ok(content) => (StatusCode::OK, content),
             Err(Failure::Credentials) => {
                 request.access.console.sessions.remove(&request.session.id);
-                return Redirect::to("/login").into_response();
+                return Redirect::to(&login_url(&request.page)).into_response();
             }
             Err(failure) => (failure.status(), html! { .card { (problem(&failure)) } }),
         };
@@ -93,7 +96,7 @@ impl Page {
                     @if request.session.credentials.is_some() {
                         button { "Log out" }
                     } @else {
-                        a.button href="/login" { "Log in" }
+                        a.button href=(login_url(&request.page)) { "Log in" }
                     }
                 }
             }
@@ -133,6 +136,26 @@ pub(crate) fn dialog(status: StatusCode, title: &str, content: &Markup) -> Respo
 pub(crate) fn failure_dialog(failure: &Failure) -> Response {
     let content = html! { p { (failure) } a.button href="/" { "Try again" } };
     dialog(failure.status(), failure.title(), &content)
+}
+
+/// Returns the URL of the login form that leads to `page`.
+pub(crate) fn login_url(page: &str) -> String {
+    if page == "/" { "/login".to_owned() } else { url("/login", &[("next", page)]) }
+}
+
+/// Turns the plain text with which axum rejects a malformed address or form into a page.
+pub(crate) async fn explain_rejection(response: Response) -> Response {
+    let (status, kind) = (response.status(), header(response.headers(), "content-type"));
+    if !status.is_client_error() || !kind.is_some_and(|it| it.starts_with("text/plain")) {
+        return response;
+    }
+    let reason = to_bytes(response.into_body(), 4 << 10).await.unwrap_or_default();
+    let content = html! {
+        p { "The address or the form has an invalid value. Nothing was changed." }
+        p.muted { (String::from_utf8_lossy(&reason)) }
+        a.button href="/" { "Open the console" }
+    };
+    dialog(status, "Invalid request", &content)
 }
 
 pub(crate) async fn not_found() -> Response {

@@ -34,7 +34,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::header::CONTENT_TYPE;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::routing::{get, post};
 
 pub use info::Info;
@@ -43,9 +43,12 @@ pub use ports::{
     Stream, Supervisor,
 };
 pub use sessions::random_secret;
+pub use text::{escape, unescape};
 
 use page_request::Console;
-use pages::{action, clients, history, indexes, keys, locks, login, overview, prompt, value};
+use pages::{
+    action, clients, element, history, indexes, keys, locks, login, overview, prompt, value,
+};
 
 /// The largest form that the console reads from a browser without a session.
 const FORM_BYTES_MAX: usize = 8 << 10;
@@ -64,6 +67,7 @@ pub fn router(connector: impl Connector, hosts: &str) -> Router {
         .route("/", get(overview::show))
         .route("/keys", get(keys::show))
         .route("/key", get(value::show))
+        .route("/element", get(element::show))
         .route("/locks", get(locks::show))
         .route("/clients", get(clients::show))
         .route("/history", get(history::show))
@@ -81,6 +85,7 @@ pub fn router(connector: impl Connector, hosts: &str) -> Router {
         .route("/console.js", asset("text/javascript", include_str!("../assets/console.js")))
         .route("/icon.svg", asset("image/svg+xml", include_str!("../assets/icon.svg")))
         .fallback(layout::not_found)
+        .layer(map_response(layout::explain_rejection))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .layer(from_fn_with_state(Arc::<str>::from(hosts), guard::check))
         .with_state(console)

@@ -207,6 +207,14 @@ impl NodeConnection {
         if self.may_write { Ok(()) } else { Err(Failure::ReadOnly) }
     }
 
+    /// Returns whether the user may run a command. That is assumed if `INSPECT` is renamed or disabled.
+    pub(crate) async fn allows(&mut self, command: &[&[u8]]) -> Result<bool> {
+        match self.call(&[&[&b"INSPECT"[..], b"ALLOWED"], command].concat()).await {
+            Err(failure) if failure.is_unknown_command() => Ok(true),
+            reply => Ok(reply?.number() == Some(1)),
+        }
+    }
+
     /// Keeps the following reads from protecting their keys against eviction.
     pub(crate) async fn avoid_touching_keys(&mut self) {
         // The user may lack this command, and pages work without it.
@@ -232,6 +240,8 @@ pub(crate) struct DataConnection {
 pub(crate) struct PageRequest {
     pub(crate) access: NodeAccess,
     pub(crate) session: Arc<Session>,
+    /// The page to return to after a login.
+    pub(crate) page: String,
 }
 
 impl PageRequest {

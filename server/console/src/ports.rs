@@ -154,4 +154,6 @@ pub struct DemoReport {
     pub lost: u64,
     /// A description of the latest loss or unexpected reply.
     pub last_problem: Option<String>,
+    /// Why the demo has stopped, if it has.
+    pub stopped: Option<&'static str>,
 }

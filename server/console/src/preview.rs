@@ -51,7 +51,7 @@ pub(crate) fn formatted(
     }
     is_json(shown, is_cut).then(|| {
         html! {
-            (binary_block(&indent_json(shown)))
+            (binary_block(&indent_json(text::beginning(shown, value.length(), bytes_max))))
             @if is_cut { span.muted { "… (" (text::bytes(value.length() as u64)) ")" } }
         }
     })

@@ -82,11 +82,23 @@ pub(crate) struct Connection {
     broken: Option<Failure>,
     /// The memory that the current reply may still use.
     bytes_left: usize,
+    element_bytes_max: usize,
 }
 
 impl Connection {
     pub(crate) fn new(stream: Box<dyn Stream>, deadline: Instant) -> Self {
-        Self { stream: BufReader::new(stream), deadline, broken: None, bytes_left: 0 }
+        Self {
+            stream: BufReader::new(stream),
+            deadline,
+            broken: None,
+            bytes_left: 0,
+            element_bytes_max: ELEMENT_BYTES_MAX,
+        }
+    }
+
+    /// Keeps all of each string inside the following replies.
+    pub(crate) const fn keep_whole_elements(&mut self) {
+        self.element_bytes_max = usize::MAX;
     }
 
     /// Runs one command. An error reply is returned as [`Failure::Reply`].
@@ -117,7 +129,7 @@ impl Connection {
     }
 
     /// Runs commands in a transaction. Returns false if a watched key has changed.
-    pub(crate) async fn transaction(&mut self, commands: &[&[&[u8]]]) -> Result<bool> {
+    pub(crate) async fn transaction(&mut self, commands: &[Vec<&[u8]>]) -> Result<bool> {
         self.call(&[b"MULTI"]).await?;
         for argv in commands {
             self.call(argv).await?;
@@ -185,7 +197,7 @@ impl Connection {
     }
 
     async fn read_string(&mut self, length: usize, depth: usize) -> Result<Value> {
-        let kept = if depth == 0 { length } else { length.min(ELEMENT_BYTES_MAX) };
+        let kept = if depth == 0 { length } else { length.min(self.element_bytes_max) };
         self.reserve(kept);
         let mut bytes = vec![0; if self.is_broken() { kept.min(ELEMENT_BYTES_MAX) } else { kept }];
         self.stream.read_exact(&mut bytes).await?;

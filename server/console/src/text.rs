@@ -123,9 +123,18 @@ pub(crate) fn binary_block(bytes: &[u8]) -> Markup {
     html! { pre.data { code { (highlight(runs(bytes, is_hidden_in_block))) } } }
 }
 
+/// Returns at most `bytes_max` of the known bytes of a string. If more follow, it ends with a whole character.
+pub(crate) fn beginning(known: &[u8], length: usize, bytes_max: usize) -> &[u8] {
+    let shown = known.get(..bytes_max).unwrap_or(known);
+    let invalid = shown.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
+    let is_cut =
+        shown.len() < length && str::from_utf8(invalid).is_err_and(|it| it.error_len().is_none());
+    &shown[..shown.len() - if is_cut { invalid.len() } else { 0 }]
+}
+
 /// Shows at most `bytes_max` bytes of a string, followed by its size if it is longer.
 pub(crate) fn shortened(value: &Value, bytes_max: usize) -> Markup {
-    let shown = value.bytes().get(..bytes_max).unwrap_or_else(|| value.bytes());
+    let shown = beginning(value.bytes(), value.length(), bytes_max);
     html! {
         (binary(shown))
         @if shown.len() < value.length() {
@@ -135,7 +144,7 @@ pub(crate) fn shortened(value: &Value, bytes_max: usize) -> Markup {
 }
 
 /// Converts a key to text from which [`unescape`] restores it.
-pub(crate) fn escape(key: &[u8]) -> String {
+pub fn escape(key: &[u8]) -> String {
     escape_where(key, is_hidden)
 }
 
@@ -157,7 +166,7 @@ fn escape_where(bytes: &[u8], must_escape: fn(char) -> bool) -> String {
 }
 
 /// Replaces each `\xNN` with its byte.
-pub(crate) fn unescape(text: &str) -> Vec<u8> {
+pub fn unescape(text: &str) -> Vec<u8> {
     unescape_with_prefix(text, b"")
 }
 
@@ -208,6 +217,14 @@ mod tests {
             assert_eq!(unescape(&escape_lines(key)), key);
             assert_eq!(unescape(&escape(key)), key);
         }
+    }
+
+    #[test]
+    fn a_beginning_ends_with_a_whole_character() {
+        let text = "aé€😀".as_bytes();
+        let lengths = (0..=11).map(|bytes_max| beginning(text, text.len(), bytes_max).len());
+        assert!(lengths.eq([0, 1, 1, 3, 3, 3, 6, 6, 6, 6, 10, 10]));
+        assert_eq!(beginning(b"a\xe2", 2, 2), b"a\xe2", "the end of binary data is shown");
     }
 
     #[test]

@@ -312,7 +312,7 @@ def test_locks_queues_and_consumer_groups(page, console):
         client.xadd("orders", {"n": 1})
     client.xreadgroup("billing", "one", {"orders": ">"}, count=2)
     open_console(page, f"{console.url}/locks")
-    expect(cells(page, "lock:fair")).to_have_text(["worker-a", str(token), re.compile("1 h 5"), "1", ""])  # read-only
+    expect(cells(page, "lock:fair")).to_have_text(["worker-a", str(token), re.compile("1 h 5"), "1", "worker-b", ""])  # read-only
     expect(cells(page, "jobs:mail")).to_have_text(["3", "0", "1", "2"])
     expect(cells(page, "jobs:empty")).to_have_text(["0", "1", "0", "0"])
     expect(cells(page, "orders")).to_have_text(["billing", "3", "1", "0", "2"])
@@ -374,7 +374,7 @@ def test_login_logout_and_a_revoked_password(page, console):
     node.client.config_set("requirepass", "first")
     node.client = redis.Redis(port=node.port, password="first")
     for path in [*PAGES, "/key?name=k"]:
-        assert request(node.http_port, path).getheader("Location") == "/login"
+        assert request(node.http_port, path).getheader("Location").partition("?")[0] == "/login"
     log_in(page, node.url, "default", "wrong")
     expect(page.get_by_role("alert")).to_contain_text("does not accept")
     assert node.client.acl_log()[0]["reason"] == "auth"
@@ -634,7 +634,8 @@ def test_killing_the_leader_from_the_page_loses_no_write(page, dev):
 def test_only_a_user_who_may_shut_down_controls_processes(page, dev):
     redis.Redis(port=dev.port).execute_command("ACL SETUSER", "watcher", "on", ">pw", "+@all", "-shutdown")
     log_in(page, dev.url, "watcher", "pw")
-    expect(page.get_by_role("button", name="Kill node 1")).to_be_disabled()
+    expect(page.get_by_role("button", name="Make leader: node 1")).to_be_visible()
+    expect(page.get_by_role("button", name="Kill node 1")).to_have_count(0)
     form = {"token": page.locator("[name=token]").first.input_value(), "node": "1", "action": "kill"}
     page.request.post(f"{dev.url}/process", form=form, headers={"Origin": dev.url})
     assert redis.Redis(port=dev.port).ping()
@@ -779,13 +780,15 @@ ACTIONS = {
 
 def check_action(page, node, path, link, value, is_done):
     """Checks that an action needs the permission, a password, the session's token and a confirmation, and then works."""
-    for user, refusal in [("reader", "NOPERM"), ("admin", None)]:
-        log_in(page, node.url, user, "pw")
-        page.goto(node.url + path)
-        follow(page, link)
-        if refusal:
-            confirm(page, value)
-            expect(page.get_by_role("alert")).to_contain_text(f"Nothing was changed. {refusal}")
+    log_in(page, node.url, "reader", "pw")
+    assert page.goto(node.url + path).ok and "/action" not in page.content()
+    log_in(page, node.url, "admin", "pw")
+    page.goto(node.url + path)
+    follow(page, link)
+    node.client.execute_command("ACL SETUSER admin -@write -client|kill")
+    confirm(page, value)
+    expect(page.get_by_role("alert")).to_contain_text("Nothing was changed. NOPERM")
+    node.client.execute_command("ACL SETUSER admin +@all")
     form = page.locator(".confirm").evaluate("form => Object.fromEntries(new FormData(form))") | ({} if value is None else {"value": value})
     for token, origin in [("guessed", node.url), (form["token"], "http://evil.example")]:
         assert page.request.post(f"{node.url}/action", form=form | {"token": token}, headers={"Origin": origin}).status == 403
@@ -934,3 +937,159 @@ def test_without_a_password_only_a_setting_lets_the_prompt_write(page, console, 
         assert run_at_prompt(page, command).endswith("No command was run."), command
     open_console(page, start_console("--console-writes-without-password", "yes").url + "/prompt")
     assert run_at_prompt(page, "SET k v") == "OK"
+
+
+def test_the_waiters_of_a_lock_are_listed_in_order(page, console):
+    console.client.execute_command("BSETNX", "lock", "holder", 600_000, 0)
+    names, waiters = ["zoe", "adam", SCRIPT[:30]], [Client(console.port) for _ in range(3)]
+    for blocked, (name, waiter) in enumerate(zip(names, waiters), start=1):
+        waiter.send("BSETNX", "lock", name, "600000", "0")
+        wait_until("the client waits", lambda: console.client.info()["blocked_clients"] == blocked)
+    open_console(page, f"{console.url}/locks")
+    expect(page.locator(".line li")).to_have_text(names)
+
+
+def test_the_documented_viewer_gets_no_button_that_it_may_not_use(page, three_consoles, pytestconfig):
+    guide, node = (pytestconfig.rootpath / "../../../docs/console.md").read_text(), three_consoles.leader()
+    client = redis.Redis(port=node.port)
+    client.execute_command(*re.search(r"^ACL SETUSER viewer.*", guide, re.MULTILINE)[0].split())
+    client.set("lock", "holder", nx=True, ex=600)
+    log_in(page, node.url, "viewer", "PASSWORD")
+    for path in ["/", "/locks", "/clients", "/key?name=lock"]:
+        assert page.goto(node.url + path).ok and "/action" not in page.content() and "Make leader" not in page.content(), path
+    assert not client.acl_log()
+    client.execute_command("ACL SETUSER viewer ~* +del")
+    page.reload()
+    expect(page.locator(".actions a")).to_have_text(["Delete"])
+
+
+@pytest.mark.parametrize("command", ["FLUSHALL", "FLUSHDB"])
+def test_history_has_its_flush_and_its_size_after_a_restart(page, console, binary, command):
+    client = redis.Redis(port=console.port, db=2)
+    client.mset({number: os.urandom(1 << 20) for number in range(20)})
+    client.save()
+    client.execute_command(command)
+    client.save()
+    console.kill()
+    console.start().wait()
+    open_console(page, f"{console.url}/history")
+    expect(page.locator(".flush")).to_have_count(1)
+    assert float(re.search(r"([\d.]+) MB", page.locator(".summary").inner_text())[1]) >= 20
+    subprocess.run([binary, *page.locator(".flush code").inner_text().split()[1:]], check=True)
+    assert redis.Redis(port=console.port, db=2).dbsize() == 20
+
+
+def test_the_slow_log_leads_to_its_client_among_many(page, console):
+    clients = [Client(console.port) for _ in range(250)]
+    for number, client in enumerate(clients):
+        client.call("CLIENT", "SETNAME", f"worker-{number}")
+    address = re.search(r" addr=(\S+)", clients[240].call("CLIENT", "INFO"))[1]
+    clients[240].pipeline([["CONFIG", "SET", "slowlog-log-slower-than", limit] for limit in ("0", "10000000")])
+    open_console(page, f"{console.url}/clients")
+    names = page.locator("#clients td.key")
+    expect(names).to_have_count(200)
+    follow(page, "Next page")
+    assert names.count() > 50
+    with page.expect_navigation():
+        page.get_by_role("link", name=address).first.click()
+    expect(names).to_have_text(["worker-240"])
+    page.get_by_label("Client", exact=True).fill("worker-249")
+    follow(page, "Search", "button")
+    expect(names).to_have_text(["worker-249"])
+
+
+def read_all_pages(page):
+    text = page.locator("pre.data").text_content()
+    while page.get_by_role("link", name="Next page").count():
+        follow(page, "Next page")
+        text += page.locator("pre.data").text_content()
+    return text
+
+
+@pytest.mark.parametrize("command", ["SET k", "HSET k field", "RPUSH k short", "SADD k short", "ZADD k 1 short 2", "XADD k * field"])
+def test_a_long_text_can_be_read_in_whole_characters(page, console, command):
+    text = "é€😀" * 9000
+    console.client.execute_command(*command.split(), text)
+    open_console(page, f"{console.url}/key?name=k")
+    assert "\\x" not in page.locator("#content").inner_text()
+    if command != "SET k":
+        follow(page, "Show all")
+    assert read_all_pages(page).removeprefix("field: ").rstrip("\n") == text
+
+
+@pytest.mark.parametrize(("command", "note"), [("FLUSHALL", "flushed"), ("ACL SETUSER default >pw", "password")])
+def test_the_demo_says_why_it_has_stopped(page, dev, command, note):
+    open_console(page, dev.url)
+    expect(page.locator("#acknowledged")).not_to_have_text("0")
+    client = Client(dev.port)
+    client.pipeline([command.split(), ["CLIENT", "KILL", "TYPE", "normal"]])
+    if note == "password":
+        log_in(page, dev.url, "default", "pw")
+    expect(page.locator("#demo-note")).to_contain_text(note)
+    expect(page.locator("#lost")).to_have_text("0")
+
+
+@pytest.mark.parametrize("name", ["q:a[1]", r"q:App\Models\User", r"q:App\xab"])
+def test_a_name_with_pattern_characters_finds_its_key(page, console, name):
+    console.client.rpush(name, "job")
+    open_console(page, console.url)
+    for path in ("/keys", "/locks"):
+        page.goto(console.url + path)
+        page.get_by_label("Key pattern").fill(name)
+        follow(page, "Search", "button")
+        expect(page.get_by_role("rowheader")).to_have_text([name])
+
+
+def test_a_bad_address_gets_a_page_and_a_login_leads_only_to_own_pages(page, admin):
+    assert page.goto(f"{admin.url}/keys?db=x").status == 400
+    expect(page.get_by_role("heading")).to_have_text("Invalid request")
+    for target in ["//evil.example", "/\\evil.example", "http://evil.example", "/\t/evil.example"]:
+        response = request(admin.http_port, "/login?" + urlencode({"next": target}), {"user": "admin", "password": "pw"}, {"Origin": admin.url})
+        assert response.getheader("Location") == "/"
+
+
+def test_the_keys_page_shows_misses_by_prefix_and_the_hottest_keys(page, console):
+    console.client.mset({"page:1": 1, "page:2": 2})
+    console.client.mget("page:1", "page:1", "page:1", "page:3")
+    open_console(page, f"{console.url}/keys")
+    expect(cells(page, "page:*")).to_have_text(["2", re.compile("B"), "3", "1", "75%", "0"])
+    expect(page.get_by_role("region", name="Hottest keys").get_by_role("link")).to_have_text(["page:1", "page:3"])
+
+
+@pytest.mark.parametrize("route", ["https", "proxy", "https-proxy"])
+def test_a_link_a_login_and_an_edit_work_over_https_and_behind_a_proxy(browser, start_console, tmp_path, route):
+    authority = Authority(tmp_path, "console")
+    tls = ["--tls-port", free_port(), "--tls-cert-file", authority.server.certificate, "--tls-key-file", authority.server.key]
+    node = start_console("--requirepass", "pw", "--console", "yes", "--console-hosts", "cache.example", *tls, "--tls-auth-clients", "no")
+
+    class Forward(BaseHTTPRequestHandler):
+        def forward(self):
+            upstream = http.client.HTTPConnection("127.0.0.1", node.http_port)
+            body = self.rfile.read(int(self.headers["Content-Length"] or 0))
+            upstream.request(self.command, self.path, body, {**self.headers, "X-Forwarded-For": REMOTE})
+            response = upstream.getresponse()
+            self.send_response_only(response.status)
+            for header in response.getheaders():
+                self.send_header(*header)
+            self.end_headers()
+            self.wfile.write(response.read())
+
+        do_GET = do_POST = forward
+
+    client = redis.Redis(port=node.port, password="pw", db=3)
+    client.set("a key", "old")
+    with ThreadingHTTPServer(("127.0.0.1", 0), Forward) as proxy, browser.new_context(ignore_https_errors=True) as context:
+        if route == "https-proxy":
+            server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            server.load_cert_chain(*authority.server)
+            proxy.socket = server.wrap_socket(proxy.socket, server_side=True, do_handshake_on_connect=False)
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        page, port = context.new_page(), node.http_port if route == "https" else proxy.server_port
+        page.goto(f"{'http' if route == 'proxy' else 'https'}://cache.example:{port}/key?db=3&name=a+key")
+        for password in ("wrong", "pw"):
+            page.get_by_label("Password").fill(password)
+            follow(page, "Log in", "button")
+        follow(page, "Edit key")
+        confirm(page, "new")
+        assert client.get("a key") == b"new" and context.cookies()[0]["secure"] == (route != "proxy")
+        proxy.shutdown()

@@ -83,6 +83,58 @@ impl Kind {
         }
     }
 
+    /// Returns whether the console and the user's ACL rules allow this action on a key.
+    pub(super) async fn is_allowed(self, node: &mut NodeConnection, key: &[u8]) -> bool {
+        let commands: Vec<Vec<&[u8]>> = match self {
+            Self::Delete => vec![vec![b"DEL", key]],
+            Self::Expire => vec![vec![b"TTL", key], vec![b"EXPIRE", key, b"1"]],
+            Self::Release => vec![
+                vec![b"DEL", key],
+                vec![b"FENCE", key, b""],
+                vec![b"FENCED", key, b"1", b"DEL", key],
+            ],
+            Self::Disconnect => vec![vec![b"CLIENT", b"KILL", b"ID", b"1"]],
+            _ => [
+                self.writes(key, b"0", b"", key),
+                vec![vec![b"WATCH", key], vec![b"MULTI"], vec![b"EXEC"]],
+            ]
+            .concat(),
+        };
+        for command in &commands {
+            if !node.may_write() || !node.allows(command).await.unwrap_or(false) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Returns the transaction of an edit or a retry. `new` is the new value, or the queue.
+    fn writes<'a>(
+        self,
+        key: &'a [u8],
+        part: &'a [u8],
+        old: &'a [u8],
+        new: &'a [u8],
+    ) -> Vec<Vec<&'a [u8]>> {
+        let commands: &[&[&[u8]]] = match self {
+            Self::EditString => &[&[b"SET", key, new, b"KEEPTTL"]],
+            Self::EditJson => &[&[b"JSON.SET", key, b"$", new]],
+            Self::EditField => &[&[b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", part, new]],
+            Self::EditElement => &[&[b"LSET", key, part, new]],
+            Self::EditMember if new == part => &[&[b"SADD", key, new]],
+            Self::EditMember => &[&[b"SADD", key, new], &[b"SREM", key, part]],
+            Self::EditScore => &[&[b"ZADD", key, b"XX", new.trim_ascii(), part]],
+            // A transaction continues after an error. With LMOVE as its last step, the job then
+            // stays in the dead-letter list.
+            _ => &[
+                &[b"RPUSH", key, old],
+                &[b"LREM", key, b"1", old],
+                &[b"LMOVE", key, new, b"RIGHT", b"LEFT"],
+            ],
+        };
+        commands.iter().map(|command| command.to_vec()).collect()
+    }
+
     /// Renders a link to the confirmation page. `subject` completes the label for screen readers.
     pub(super) fn link(self, subject: &[u8], parameters: &[(&str, &str)]) -> Markup {
         let (kind, label) = (format!("{self:?}"), self.texts().0);
@@ -268,23 +320,7 @@ impl Action {
             if self.kind == Kind::Retry {
                 node.call(&[b"LLEN", new]).await?; // fails if the queue has another type
             }
-            let commands: &[&[&[u8]]] = match self.kind {
-                Kind::EditString => &[&[b"SET", key, new, b"KEEPTTL"]],
-                Kind::EditJson => &[&[b"JSON.SET", key, b"$", new]],
-                Kind::EditField => &[&[b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", part, new]],
-                Kind::EditElement => &[&[b"LSET", key, part, new]],
-                Kind::EditMember if new == part => &[&[b"SADD", key, new]],
-                Kind::EditMember => &[&[b"SADD", key, new], &[b"SREM", key, part]],
-                Kind::EditScore => &[&[b"ZADD", key, b"XX", new.trim_ascii(), part]],
-                // A transaction continues after an error. With LMOVE as its last step, the job then
-                // stays in the dead-letter list.
-                _ => &[
-                    &[b"RPUSH", key, old.bytes()],
-                    &[b"LREM", key, b"1", old.bytes()],
-                    &[b"LMOVE", key, new, b"RIGHT", b"LEFT"],
-                ],
-            };
-            if node.transaction(commands).await? {
+            if node.transaction(&self.kind.writes(key, part, old.bytes(), new)).await? {
                 return Ok(());
             }
         }

@@ -42,10 +42,7 @@ async fn content(request: &PageRequest) -> Result<Markup> {
     };
     let other_points = html! {
         .prose {
-            p {
-                "List the exact ranges, which can have gaps, and the flushes from before node "
-                (info.node_id()) " last started:"
-            }
+            p { "List the exact ranges, which can have gaps, and all flushes:" }
             (command(&format!("steadfast history list --dir {dir}")))
             p { "Restore the keys that match a pattern as they were at an entry or a time:" }
             (command(&format!("steadfast restore {flags} --to POINT --match 'PATTERN'")))
@@ -60,7 +57,7 @@ async fn content(request: &PageRequest) -> Result<Markup> {
         (summary(&[
             ("Recoverable from", oldest),
             ("Up to", format!("Now (entry {})", info.number("raft_applied_index"))),
-            ("History on disk", text::bytes(info.number("history_bytes") + info.number("log_bytes"))),
+            ("Log and snapshots on disk", text::bytes(info.number("disk_used_bytes"))),
         ]))
         (section("Flushes", &machine, events.map(|events| flushes(&events, &info, &flags))))
         (section("Other points in time", "", Ok(other_points)))
@@ -70,7 +67,12 @@ async fn content(request: &PageRequest) -> Result<Markup> {
 fn flushes(events: &Value, info: &Info, flags: &str) -> Markup {
     let is_flush = |event: &&Value| event.field("event").bytes().starts_with(b"flush");
     let flushes: Vec<&Value> = events.items().iter().filter(is_flush).collect();
-    if flushes.is_empty() {
+    // Of the time before its start, a node knows only the last flush of each database.
+    let is_listed =
+        |index: &u64| flushes.iter().any(|it| it.field("index").number() == Some(*index));
+    let earlier = info.text("history_flushes").rsplit(',').filter_map(|index| index.parse().ok());
+    let earlier: Vec<u64> = earlier.filter(|index| !is_listed(index)).collect();
+    if flushes.is_empty() && earlier.is_empty() {
         return empty(
             "No recent flushes",
             "A FLUSHALL or FLUSHDB appears here with the command that undoes it.",
@@ -100,6 +102,13 @@ fn flushes(events: &Value, info: &Info, flags: &str) -> Markup {
                         @if db.ends_with("DB") { "Run it once for each flushed database, and replace DB with its number." }
                     }
                 }
+            }
+        }
+        @for index in earlier {
+            .prose.flush {
+                p { strong { "An earlier flush" } span.muted { " at entry " (index) } }
+                (command(&format!("steadfast undo {flags} --flush {index}")))
+                p.muted { "This restores the flushed keys and keeps later writes. Add --dry-run to count them first." }
             }
         }
     }

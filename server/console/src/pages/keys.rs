@@ -9,6 +9,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::search::{Scan, Search, is_complete, key_link, type_label};
+use super::usage;
 use crate::failure::{Failure, Result};
 use crate::key_groups::{Group, Grouping, ScanResult};
 use crate::layout::{Page, empty, section, staleness, table};
@@ -39,7 +40,14 @@ pub(crate) async fn show(
                 scan => {
                     let scan = scan?;
                     page.refresh = scan.progress.map(|_| SCAN_REFRESH);
-                    tree(&mut reader.node, &search, &scan).await?
+                    let is_root = search.prefix.is_empty()
+                        && search.kind.is_empty()
+                        && scan.progress.is_none();
+                    let usage = if is_root { usage::read(&request).await.ok() } else { None };
+                    html! {
+                        (tree(&mut reader.node, &search, &scan).await?)
+                        @if let Some(usage) = usage { (usage::render(&request, &search, &usage)) }
+                    }
                 }
             }
         };

@@ -133,7 +133,8 @@ async fn content(
             (large_groups(search, more))
         })
     };
-    let locks = ["Lock", "Holder", ">Fencing token", ">Time left", ">Waiters", ">Actions"];
+    let locks =
+        ["Lock", "Holder", ">Fencing token", ">Time left", ">Waiters", "Next in line", ">Actions"];
     let queues = ["Queue", ">Depth", ">Waiting workers", ">Pending jobs", ">Dead jobs"];
     let groups = ["Stream", "Group", ">Depth", ">Consumers", ">Waiting workers", ">Pending jobs"];
     Ok(html! {
@@ -233,13 +234,15 @@ impl Rows {
             "string" => {
                 let holder = node.call(&[b"GETRANGE", key.bytes(), b"0", HOLDER_LAST_BYTE]).await;
                 let time_left = usage.field("ttl").number().map(duration);
+                let may_release = Kind::Release.is_allowed(node, key.bytes()).await;
                 self.locks.push(html! { tr {
                     (name)
                     td.key { @if let Ok(it) = holder { (binary(it.bytes())) } @else { (UNKNOWN) } }
                     td.number { @if let Some(it) = usage.field("token").number() { (it) } @else { (UNKNOWN) } }
                     td.number { (time_left.as_deref().unwrap_or("No expiry")) }
                     (waiters)
-                    td.number { @if node.may_write() { (Kind::Release.link(key.bytes(), &[("db", &db), ("name", &escaped)])) } }
+                    td.key { (line(usage)) }
+                    td.number { @if may_release { (Kind::Release.link(key.bytes(), &[("db", &db), ("name", &escaped)])) } }
                 } });
             }
             "list" | "none" => {
@@ -289,6 +292,16 @@ impl Rows {
             }
             _ => {}
         }
+    }
+}
+
+/// Lists the first waiters of a lock.
+fn line(usage: &Value) -> Markup {
+    let listed = usage.field("line").items();
+    let more = usage.field("waiters").number().unwrap_or(0).saturating_sub(listed.len() as u64);
+    html! {
+        ol.line { @for value in listed { li { (binary(value.bytes())) } } }
+        @if !listed.is_empty() && more > 0 { span.muted { "and " (count(more)) " more" } }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::extract::{Request, State};
+use axum::extract::{Query, Request, State};
 use axum::http::header::SET_COOKIE;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::Next;
@@ -16,10 +16,11 @@ use crate::charts::Period;
 use crate::cluster_status::ClusterStatus;
 use crate::failure::Failure;
 use crate::guard::{authority, header};
-use crate::layout::{dialog, failure_dialog};
+use crate::layout::{dialog, failure_dialog, login_url};
 use crate::page_request::{Console, NodeAccess, PageRequest};
 use crate::ports::Browser;
 use crate::sessions::{Credentials, Session};
+use crate::text::url;
 
 /// The name and the attributes of the session cookie.
 struct Cookie {
@@ -59,17 +60,17 @@ pub(crate) async fn require_session(
 ) -> Response {
     let (cookie, ip) = (Cookie::new(request.headers(), browser), browser.address.ip());
     let mut access = NodeAccess::new(Arc::clone(&console), browser);
-    let link = request.uri().query().and_then(|query| query.strip_prefix("token="));
-    if let Some(token) = link.filter(|_| request.method() == Method::GET) {
-        access = access.with_token(token);
+    let (token, page) = token_and_page(&request);
+    if let Some(token) = token {
+        access = access.with_token(&token);
         if access.browser.has_token && access.check_login(None).await.is_ok() {
-            return begin_session(&access, request.headers(), None, "/");
+            return begin_session(&access, request.headers(), None, &page);
         }
     }
     let id = cookie.read(request.headers());
     if let Some(session) = id.and_then(|id| console.sessions.find(id, ip, Instant::now())) {
         access.browser.has_token = session.state().has_token;
-        request.extensions_mut().insert(PageRequest { access, session });
+        request.extensions_mut().insert(PageRequest { access, session, page });
         return next.run(request).await;
     }
     if request.method() != Method::GET {
@@ -77,25 +78,57 @@ pub(crate) async fn require_session(
     }
     match access.check_login(None).await {
         Ok(()) if request.uri().path() == "/" => {
-            let request = PageRequest { access, session: Session::new(None, ip, Instant::now()) };
-            start_page(
-                StatusCode::OK,
-                ClusterStatus::take(&request, Period::Minute).await.ok().as_ref(),
-            )
+            let request =
+                PageRequest { access, session: Session::new(None, ip, Instant::now()), page };
+            let cluster = ClusterStatus::take(&request, Period::Minute).await;
+            start_page(StatusCode::OK, cluster.ok().as_ref(), &request.page)
         }
-        Ok(()) => start_page(StatusCode::FORBIDDEN, None),
-        Err(Failure::Credentials) => Redirect::to("/login").into_response(),
-        Err(Failure::Token) => token_page(),
+        Ok(()) => start_page(StatusCode::FORBIDDEN, None, &page),
+        Err(Failure::Credentials) => Redirect::to(&login_url(&page)).into_response(),
+        Err(Failure::Token) => token_page(&page),
         Err(failure) => failure_dialog(&failure),
     }
 }
 
+/// Splits the address of a GET into the console's token and the page that was asked for.
+fn token_and_page(request: &Request) -> (Option<String>, String) {
+    let uri = request.uri();
+    let parameters: Vec<_> =
+        form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).collect();
+    let named = |name| parameters.iter().find(|it| it.0 == name).map(|it| it.1.to_string());
+    let others = parameters.iter().filter(|it| it.0 != "token");
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(others).finish();
+    let asked = format!("{}{}{query}", uri.path(), if query.is_empty() { "" } else { "?" });
+    let page = NextPage { next: named("next").unwrap_or(asked) }.page().to_owned();
+    if request.method() == Method::GET { (named("token"), page) } else { (None, "/".to_owned()) }
+}
+
+/// Where a login leads.
+#[derive(Deserialize)]
+pub(crate) struct NextPage {
+    #[serde(default)]
+    next: String,
+}
+
+impl NextPage {
+    /// Any site can choose the parameter, so it must not lead to another one.
+    fn page(&self) -> &str {
+        let is_plain = self.next.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+        if is_plain && self.next.starts_with('/') && !self.next.starts_with("//") {
+            &self.next
+        } else {
+            "/"
+        }
+    }
+}
+
 /// The page for a browser that needs the token.
-fn token_page() -> Response {
+fn token_page(page: &str) -> Response {
     let content = html! {
-        p.muted { (Failure::Token) " You can also " a href="/login" { "log in as an ACL user" } "." }
+        p.muted { (Failure::Token) " You can also " a href=(login_url(page)) { "log in as an ACL user" } "." }
         form.login method="get" action="/" {
             label { "Token" input name="token" autocomplete="off" autofocus required; }
+            input type="hidden" name="next" value=(page);
             button.primary { "Open the console" }
         }
     };
@@ -103,13 +136,13 @@ fn token_page() -> Response {
 }
 
 /// The page for a browser that has no session and needs no password.
-fn start_page(status: StatusCode, cluster: Option<&ClusterStatus>) -> Response {
+fn start_page(status: StatusCode, cluster: Option<&ClusterStatus>, page: &str) -> Response {
     let content = html! {
         @if let Some((tone, label, detail)) = cluster.map(ClusterStatus::summary) {
             p role="status" { strong class={ "state " (tone) } { (label) } br; (detail) }
         }
-        p.muted { "No password is needed. You can also " a href="/login" { "log in as an ACL user" } "." }
-        form.login method="post" action="/session" {
+        p.muted { "No password is needed. You can also " a href=(login_url(page)) { "log in as an ACL user" } "." }
+        form.login method="post" action=(url("/session", &[("next", page)])) {
             button.primary autofocus { "Open the console" }
         }
     };
@@ -120,19 +153,15 @@ fn start_page(status: StatusCode, cluster: Option<&ClusterStatus>) -> Response {
 pub(crate) async fn begin_without_password(
     State(console): State<Arc<Console>>,
     Extension(browser): Extension<Browser>,
+    Query(next): Query<NextPage>,
     headers: HeaderMap,
 ) -> Response {
-    // `guard` has checked that the origin is the console's own.
-    let is_own_page = |url: &&str| {
-        let path = header(&headers, "origin").and_then(|origin| url.strip_prefix(origin));
-        path.is_some_and(|path| path.starts_with('/'))
-    };
-    let page = header(&headers, "referer").filter(is_own_page).unwrap_or("/");
+    let page = next.page();
     let access = NodeAccess::new(console, browser);
     match access.check_login(None).await {
         Ok(()) => begin_session(&access, &headers, None, page),
-        Err(Failure::Credentials) => Redirect::to("/login").into_response(),
-        Err(Failure::Token) => token_page(),
+        Err(Failure::Credentials) => Redirect::to(&login_url(page)).into_response(),
+        Err(Failure::Token) => token_page(page),
         Err(failure) => failure_dialog(&failure),
     }
 }
@@ -142,9 +171,10 @@ pub(crate) async fn begin_without_password(
 pub(crate) async fn show(
     State(console): State<Arc<Console>>,
     Extension(browser): Extension<Browser>,
+    Query(next): Query<NextPage>,
 ) -> Response {
     match NodeAccess::new(console, browser).check_login(None).await {
-        Ok(()) | Err(Failure::Credentials | Failure::Token) => form("default", None),
+        Ok(()) | Err(Failure::Credentials | Failure::Token) => form("default", None, next.page()),
         Err(failure) => failure_dialog(&failure),
     }
 }
@@ -160,15 +190,16 @@ pub(crate) struct LoginForm {
 pub(crate) async fn log_in(
     State(console): State<Arc<Console>>,
     Extension(browser): Extension<Browser>,
+    Query(next): Query<NextPage>,
     headers: HeaderMap,
     Form(LoginForm { user, password, token }): Form<LoginForm>,
 ) -> Response {
     let credentials = Credentials { user, password };
     let access = NodeAccess::new(console, browser).with_token(&token);
     if let Err(failure) = access.check_login(Some(&credentials)).await {
-        return form(&credentials.user, Some(&failure));
+        return form(&credentials.user, Some(&failure), next.page());
     }
-    begin_session(&access, &headers, Some(credentials), "/")
+    begin_session(&access, &headers, Some(credentials), next.page())
 }
 
 /// Replaces the browser's session with a new one, and redirects to `page`.
@@ -209,11 +240,11 @@ pub(super) fn outdated_form() -> Response {
     failure_dialog(&Failure::Refused(text.to_owned()))
 }
 
-fn form(user: &str, failure: Option<&Failure>) -> Response {
+fn form(user: &str, failure: Option<&Failure>, page: &str) -> Response {
     let content = html! {
         p.muted { "Use an ACL user of this cluster. The console can do only what that user can." }
         @if let Some(failure) = failure { p.banner.bad role="alert" { (failure) } }
-        form.login method="post" action="/login" {
+        form.login method="post" action=(login_url(page)) {
             label {
                 "User"
                 input name="user" value=(user) autocomplete="username" autocapitalize="none" required;

@@ -3,6 +3,7 @@
 pub(crate) mod action;
 pub(crate) mod clients;
 mod diagram;
+pub(crate) mod element;
 pub(crate) mod history;
 pub(crate) mod indexes;
 pub(crate) mod keys;
@@ -13,4 +14,5 @@ pub(crate) mod prompt;
 mod resources;
 mod search;
 mod shards;
+mod usage;
 pub(crate) mod value;

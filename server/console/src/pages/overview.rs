@@ -25,6 +25,13 @@ const EVENTS_MAX: usize = 10;
 /// A node reports the lag from the time of the previous request. An older value is not shown.
 const LAG_AGE_MAX: Duration = Duration::from_secs(6);
 
+/// Which buttons the user gets.
+#[derive(Clone, Copy)]
+struct Permissions {
+    control: bool,
+    transfer: bool,
+}
+
 #[derive(Deserialize)]
 pub(crate) struct OverviewQuery {
     period: Option<Period>,
@@ -35,11 +42,14 @@ pub(crate) async fn show(
     Query(query): Query<OverviewQuery>,
 ) -> Response {
     let supervisor = request.access.supervisor();
-    let may_control = supervisor.is_some() && update_may_control(&request).await;
+    let control = supervisor.is_some() && update_may_control(&request).await;
+    let transfer =
+        allows(&request, &[b"RAFT", b"TRANSFER", b"1"]).await.unwrap_or(None) == Some(true);
+    let may = Permissions { control, transfer };
     let is_demo = supervisor.and_then(Supervisor::demo).is_some();
     let period = query.period.unwrap_or(if is_demo { Period::Minute } else { Period::Hour });
     let cluster = ClusterStatus::take(&request, period).await;
-    let content = cluster.map(|cluster| content(&request, &cluster, period, may_control));
+    let content = cluster.map(|cluster| content(&request, &cluster, period, may));
     let periods = html! {
         nav.switcher aria-label="Period of the charts" {
             @for choice in [Period::Minute, Period::Hour] {
@@ -120,32 +130,33 @@ async fn request_transfer(request: &PageRequest, to: u64) -> Result<()> {
 /// `SHUTDOWN`. If every node is stopped, paused or loading, the last answer applies, so that the
 /// user can restart one. It does not apply after other failures, which the user could provoke.
 async fn update_may_control(request: &PageRequest) -> bool {
-    let (user, mut has_failed) = (request.session.user().as_bytes(), false);
-    for target in request.access.targets() {
-        let reply = match request.connect(target).await {
-            Ok(mut node) => node.call(&[b"ACL", b"DRYRUN", user, b"SHUTDOWN"]).await,
-            Err(failure) => Err(failure),
-        };
-        let may_control = match reply {
-            Ok(reply) => reply.bytes() == b"OK",
-            Err(failure) if failure.is_denied() || matches!(failure, Failure::Credentials) => false,
-            Err(failure) if failure.is_loading() => continue,
-            Err(_) => {
-                has_failed = true;
-                continue;
-            }
-        };
-        request.session.state().may_control = may_control;
-        return may_control;
+    let (answer, mut state) = (allows(request, &[b"SHUTDOWN"]).await, request.session.state());
+    if let Ok(Some(may_control)) = answer {
+        state.may_control = may_control;
     }
-    !has_failed && request.session.state().may_control
+    answer.is_ok() && state.may_control
+}
+
+/// Asks the first node that can tell whether the user may run a command. Returns `None` if all nodes are
+/// stopped, paused or loading.
+async fn allows(request: &PageRequest, command: &[&[u8]]) -> Result<Option<bool>> {
+    let mut result = Ok(None);
+    for target in request.access.targets() {
+        match async { request.connect(target).await?.allows(command).await }.await {
+            Ok(is_allowed) => return Ok(Some(is_allowed)),
+            Err(Failure::Credentials) => return Ok(Some(false)),
+            Err(failure) if failure.is_loading() => {}
+            Err(failure) => result = Err(failure),
+        }
+    }
+    result
 }
 
 fn content(
     request: &PageRequest,
     cluster: &ClusterStatus,
     period: Period,
-    may_control: bool,
+    may: Permissions,
 ) -> Markup {
     let (supervisor, infos) = (request.access.supervisor(), cluster.infos());
     let scope = match infos.first() {
@@ -164,10 +175,10 @@ fn content(
         @if !cluster.is_single_node() {
             section.card.topology aria-label="Nodes" {
                 (diagram::render(cluster))
-                (node_table(request, cluster, may_control))
+                (node_table(request, cluster, may))
             }
         } @else if supervisor.is_some() {
-            (actions(request, cluster, cluster.group.nodes[0].id, None, Some(may_control)))
+            (actions(request, cluster, cluster.group.nodes[0].id, None, may.control))
         }
         div #problems {
             @for problem in &cluster.group.problems {
@@ -219,6 +230,10 @@ fn status(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
                 }
             }
         }
+        @let stopped = demo.as_ref().and_then(|demo| demo.stopped);
+        p #demo-note .banner hidden[stopped.is_none()] {
+            @if let Some(reason) = stopped { "The demo has stopped, because " (reason) ". Restart `steadfast dev --demo` to run it again." }
+        }
         p.banner.bad hidden[demo.as_ref().is_none_or(|demo| demo.last_problem.is_none())] {
             @if let Some(problem) = demo.and_then(|demo| demo.last_problem) {
                 "The demo found a problem: " (problem)
@@ -227,7 +242,7 @@ fn status(cluster: &ClusterStatus, demo: Option<DemoReport>) -> Markup {
     }
 }
 
-fn node_table(request: &PageRequest, cluster: &ClusterStatus, may_control: bool) -> Markup {
+fn node_table(request: &PageRequest, cluster: &ClusterStatus, may: Permissions) -> Markup {
     let shown = request.session.state().overview_shown.replace(Instant::now());
     let (leader, has_lag) =
         (cluster.group.leader, shown.is_some_and(|at| at.elapsed() <= LAG_AGE_MAX));
@@ -252,7 +267,7 @@ fn node_table(request: &PageRequest, cluster: &ClusterStatus, may_control: bool)
                 td.number title="Committed entries that the node lacks" {
                     (optional(cluster.lag(member.id).filter(|_| has_lag)))
                 }
-                td { (actions(request, cluster, member.id, Some(may_lead), is_supervised.then_some(may_control))) }
+                td { (actions(request, cluster, member.id, may.transfer.then_some(may_lead), may.control)) }
             }
         }
     };
@@ -267,13 +282,13 @@ fn node_table(request: &PageRequest, cluster: &ClusterStatus, may_control: bool)
 }
 
 /// The buttons of one node. They keep their positions, so that an update does not move one away
-/// from the pointer. `may_lead` is `None` for a single node, and `may_control` without a supervisor.
+/// from the pointer. `may_lead` is `None` for a single node, and for a user who may not transfer leadership.
 fn actions(
     request: &PageRequest,
     cluster: &ClusterStatus,
     id: u64,
     may_lead: Option<bool>,
-    may_control: Option<bool>,
+    may_control: bool,
 ) -> Markup {
     let is_stopped = cluster.process(id) == Some(NodeState::Stopped);
     let pause = if cluster.process(id) == Some(NodeState::Paused) { "Resume" } else { "Pause" };
@@ -285,10 +300,10 @@ fn actions(
                 button formaction="/transfer" disabled[!may_lead]
                     aria-label={ "Make leader: node " (id) } { "Make leader" }
             }
-            @if let Some(is_allowed) = may_control {
+            @if may_control {
                 @for (label, applies) in [(pause, !is_stopped), ("Restart", true), ("Kill", !is_stopped)] {
                     button.danger[label == "Kill"] name="action" value=(label.to_lowercase())
-                        disabled[!(is_allowed && applies)] aria-label={ (label) " node " (id) } {
+                        disabled[!applies] aria-label={ (label) " node " (id) } {
                         (label)
                     }
                 }

@@ -69,8 +69,8 @@ impl Search {
 
     /// Returns the only key that can match, if the pattern has no wildcards.
     pub(super) fn exact_key(&self) -> Option<Vec<u8>> {
-        let key = unescape(&self.pattern);
-        (!key.is_empty() && !has_wildcards(&key)).then_some(key)
+        let key = self.pattern.as_bytes();
+        (!key.is_empty() && !has_wildcards(key)).then(|| key.to_vec())
     }
 
     /// Finds the keys of one page.
@@ -78,6 +78,7 @@ impl Search {
         let pattern = unescape_pattern(if self.is_filtered() { &self.pattern } else { "*" });
         let until = Instant::now() + PAGE_TIME;
         let mut found = Found { keys: Vec::new(), next: self.cursor, examined: 0 };
+        let literal = self.literal_keys(node).await;
         loop {
             // Examine as many keys as should fill the page at the rate of matches so far.
             let (matches, began) = (found.keys.len() as u64, Instant::now());
@@ -110,10 +111,30 @@ impl Search {
                 || found.examined >= EXAMINED_KEYS_MAX
                 || began >= until
             {
+                found.keys.retain(|key| !literal.contains(key));
+                found.keys.extend(literal.into_iter().filter(|_| self.cursor == 0));
                 return Ok(found);
             }
             pause_after_step(began).await;
         }
+    }
+
+    /// Returns the keys whose name is the text of the pattern, such as `queue[1]`, which it does not match.
+    async fn literal_keys(&self, node: &mut NodeConnection) -> Vec<Value> {
+        let (mut names, mut keys) =
+            (vec![self.pattern.clone().into_bytes(), unescape(&self.pattern)], Vec::new());
+        names.dedup();
+        // A lookup for every `user:*` would count as a miss.
+        names.retain(|name| name.iter().any(|byte| b"[\\".contains(byte)));
+        for name in names {
+            let command: &[&[u8]] = &[b"TYPE", &name];
+            if node.allows(command).await.unwrap_or(false)
+                && node.call(command).await.is_ok_and(|it| it.bytes() != b"none")
+            {
+                keys.push(Value::Text(name.clone(), name.len()));
+            }
+        }
+        keys
     }
 
     /// Renders the search form. It offers the databases that have keys, if `reader` knows them.

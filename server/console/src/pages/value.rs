@@ -44,9 +44,9 @@ pub(crate) struct KeyQuery {
     from: String,
     /// For a dead-letter list, the queue from whose row the user has come.
     queue: String,
-    /// Whether the page offers actions. The node decides that, not the URL.
+    /// The actions that the page offers. The node decides that, not the URL.
     #[serde(skip)]
-    may_write: bool,
+    allowed: Vec<Kind>,
 }
 
 impl KeyQuery {
@@ -54,13 +54,30 @@ impl KeyQuery {
     fn link(&self, kind: Kind, part: Option<&[u8]>, value: &str) -> Markup {
         let (db, escaped) = (self.db.to_string(), escape(part.unwrap_or_default()));
         let parameters = [("db", &*db), ("name", &self.name), ("part", &escaped), ("value", value)];
-        html! { @if self.may_write { (kind.link(part.unwrap_or(b"key"), &parameters)) } }
+        html! { @if self.allowed.contains(&kind) { (kind.link(part.unwrap_or(b"key"), &parameters)) } }
     }
 
     /// Links to the page that edits `value`, unless it or the name of its part is too large.
     fn edit_link(&self, kind: Kind, part: &[u8], value: &Value) -> Markup {
         let fits = part.len() <= SHOWN_BYTES_MAX && value.length() <= EDITED_BYTES_MAX;
         html! { @if fits { (self.link(kind, Some(part), "")) } }
+    }
+
+    /// Links to the page that shows all of an element, which `part` identifies.
+    fn element_link(&self, part: &[u8]) -> Markup {
+        let (db, escaped) = (self.db.to_string(), escape(part));
+        let link = url("/element", &[("db", &db), ("name", &self.name), ("part", &escaped)]);
+        html! { @if part.len() <= SHOWN_BYTES_MAX { " " a href=(link) { "Show all" } } }
+    }
+
+    /// Shows an element, with a link to the rest if it is long.
+    fn cell(&self, value: &Value, part: &[u8], vector_type: Option<&str>) -> Markup {
+        html! {
+            td.key {
+                (preview::show(value, SHOWN_BYTES_MAX, vector_type))
+                @if value.length() > SHOWN_BYTES_MAX && vector_type.is_none() { (self.element_link(part)) }
+            }
+        }
     }
 
     fn key_actions(&self, edit: Option<Kind>) -> Markup {
@@ -85,12 +102,26 @@ pub(crate) async fn show(
     PAGE.render(&request, &title, content(&request, query, &key).await)
 }
 
-async fn content(request: &PageRequest, query: KeyQuery, key: &[u8]) -> Result<Markup> {
+async fn content(request: &PageRequest, mut query: KeyQuery, key: &[u8]) -> Result<Markup> {
     let mut reader = request.open(None, query.db).await?;
     let (warning, node) = (staleness(&reader), &mut reader.node);
-    let query = &KeyQuery { may_write: node.may_write(), ..query };
     node.avoid_touching_keys().await;
     let key_summary = KeySummary::read(node, key).await?;
+    let edits: &[Kind] = match key_summary.kind.as_str() {
+        "string" => &[Kind::EditString],
+        JSON_TYPE => &[Kind::EditJson],
+        "list" => &[Kind::EditElement, Kind::Retry],
+        "hash" => &[Kind::EditField],
+        "set" => &[Kind::EditMember],
+        "zset" => &[Kind::EditScore],
+        _ => &[],
+    };
+    for &kind in edits.iter().chain(&[Kind::Expire, Kind::Delete]) {
+        if kind.is_allowed(node, key).await {
+            query.allowed.push(kind);
+        }
+    }
+    let query = &query;
     let (length_command, unit) = match key_summary.kind.as_str() {
         "string" => ("STRLEN", "Bytes"),
         JSON_TYPE => {
@@ -165,11 +196,16 @@ async fn read_part(
     let from = &query.from;
     let offset = from.parse::<u64>().unwrap_or(0).min(length);
     if summary.kind == "string" {
-        let (value, next) =
-            read_range(node, b"GETRANGE", key, (offset, STRING_BYTES), length).await?;
+        let (value, _) = read_range(node, b"GETRANGE", key, (offset, STRING_BYTES), length).await?;
+        let shown = text::beginning(value.bytes(), (length - offset) as usize, usize::MAX);
+        let next =
+            Some(offset + shown.len() as u64).filter(|end| (offset + 1..length).contains(end));
         let start = (offset == 0).then(|| Value::Text(value.bytes().to_vec(), length as usize));
         let formatted = start.and_then(|start| preview::formatted(&start, usize::MAX, None));
-        return Ok((formatted.unwrap_or_else(|| binary_block(value.bytes())), next));
+        return Ok((
+            formatted.unwrap_or_else(|| binary_block(shown)),
+            next.map(|it| it.to_string()),
+        ));
     }
     let average = summary.bytes.map_or(COLLECTION_BYTES / 10, |bytes| bytes / length.max(1));
     if average > AVERAGE_ELEMENT_BYTES_MAX {
@@ -190,23 +226,33 @@ async fn read_part(
         }
         "zset" => {
             let (set, next) = read_range(node, b"ZRANGE", key, (offset, elements), length).await?;
-            Ok((pair_table(query, Kind::EditScore, &set, &[]), next))
+            let rows = html! {
+                @for (rank, [member, score]) in (offset..).zip(set.pairs()) {
+                    tr {
+                        (query.cell(member, rank.to_string().as_bytes(), None))
+                        td.key { (binary(score.bytes())) }
+                        td.number { (query.edit_link(Kind::EditScore, member.bytes(), score)) }
+                    }
+                }
+            };
+            Ok((table(&["Member", "Score", ">Actions"], &rows), next))
         }
         "hash" => {
             let (fields, next) = read_scan(node, b"HSCAN", key, from, elements).await?;
             let vectors = if query.db == 0 { vector_fields(node, key).await } else { Vec::new() };
-            Ok((pair_table(query, Kind::EditField, &fields, &vectors), next))
+            Ok((hash_table(query, &fields, &vectors), next))
         }
         "set" => {
             let (set, next) = read_scan(node, b"SSCAN", key, from, elements).await?;
             let rows = html! {
-                @for member in set.items() {
-                    tr { (cell(member, None)) td.number { (query.edit_link(Kind::EditMember, member.bytes(), member)) } }
+                @for (position, member) in set.items().iter().enumerate() {
+                    @let part = format!("{position} {elements} {from}");
+                    tr { (query.cell(member, part.as_bytes(), None)) td.number { (query.edit_link(Kind::EditMember, member.bytes(), member)) } }
                 }
             };
             Ok((table(&["Member", ">Actions"], &rows), next))
         }
-        _ => read_stream(node, key, from, elements).await,
+        _ => read_stream(node, key, query, elements).await,
     }
 }
 
@@ -225,7 +271,7 @@ async fn read_range(
     Ok((node.call(&argv).await?, next))
 }
 
-async fn read_scan(
+pub(super) async fn read_scan(
     node: &mut NodeConnection,
     command: &[u8],
     key: &[u8],
@@ -242,9 +288,10 @@ async fn read_scan(
 async fn read_stream(
     node: &mut NodeConnection,
     key: &[u8],
-    from: &str,
+    query: &KeyQuery,
     count: u64,
 ) -> Result<Part> {
+    let from = query.from.as_str();
     let (end, limit) = (if from.is_empty() { "+" } else { from }, (count + 1).to_string());
     let reply =
         node.call(&[b"XREVRANGE", key, end.as_bytes(), b"-", b"COUNT", limit.as_bytes()]).await?;
@@ -273,6 +320,9 @@ async fn read_stream(
                     @if fields.len() > SHOWN_FIELDS_MAX {
                         .muted { "and " (fields.len() - SHOWN_FIELDS_MAX) " more" }
                     }
+                    @if fields.len() > SHOWN_FIELDS_MAX || entry.at(1).items().iter().any(|it| it.length() > SHOWN_BYTES_MAX) {
+                        (query.element_link(entry.at(0).bytes()))
+                    }
                 }
             }
         }
@@ -286,7 +336,7 @@ fn list_table(query: &KeyQuery, list: &Value, offset: u64, queue: Option<&str>) 
         @for (index, element) in (offset..).map(|it| it.to_string()).zip(list.items()) {
             tr {
                 td.index { (index) }
-                (cell(element, None))
+                (query.cell(element, index.as_bytes(), None))
                 td.number {
                     @if let Some(queue) = queue { (query.link(Kind::Retry, Some(index.as_bytes()), queue)) " " }
                     (query.edit_link(Kind::EditElement, index.as_bytes(), element))
@@ -297,23 +347,17 @@ fn list_table(query: &KeyQuery, list: &Value, offset: u64, queue: Option<&str>) 
     table(&["Index", "Element", ">Actions"], &rows)
 }
 
-/// Shows a hash or a sorted set. `vectors` has the name and the element type of each vector field.
-fn pair_table(query: &KeyQuery, edit: Kind, pairs: &Value, vectors: &[(Value, String)]) -> Markup {
+/// `vectors` has the name and the element type of each vector field.
+fn hash_table(query: &KeyQuery, pairs: &Value, vectors: &[(Value, String)]) -> Markup {
     let rows = html! {
         @for [name, value] in pairs.pairs() {
             @let vector = vectors.iter().find(|(field, _)| field == name);
             tr {
-                (cell(name, None))
-                (cell(value, vector.map(|(_, kind)| &**kind)))
-                td.number { (query.edit_link(edit, name.bytes(), value)) }
+                td.key { (preview::show(name, SHOWN_BYTES_MAX, None)) }
+                (query.cell(value, name.bytes(), vector.map(|(_, kind)| &**kind)))
+                td.number { (query.edit_link(Kind::EditField, name.bytes(), value)) }
             }
         }
     };
-    let [name, value] =
-        if edit == Kind::EditScore { ["Member", "Score"] } else { ["Field", "Value"] };
-    table(&[name, value, ">Actions"], &rows)
-}
-
-fn cell(value: &Value, vector_type: Option<&str>) -> Markup {
-    html! { td.key { (preview::show(value, SHOWN_BYTES_MAX, vector_type)) } }
+    table(&["Field", "Value", ">Actions"], &rows)
 }
