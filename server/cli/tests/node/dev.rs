@@ -296,6 +296,24 @@ fn the_demo_notices_lost_and_repeated_writes() {
 }
 
 #[test]
+fn the_demo_stops_after_a_flush_and_reports_no_loss() {
+    let mut dev = Dev::start(&["--demo", "--nodes", "1"]);
+    dev.wait_for_progress();
+    query(&mut dev.client(1), "FLUSHALL");
+    wait_for("the demo stops", || dev.output().contains("a client has flushed").then_some(()));
+    assert_eq!(dev.stop(Signal::INT), Some(0), "{}", dev.output());
+}
+
+#[test]
+fn server_flags_reach_the_nodes_unless_they_would_break_the_cluster() {
+    let mut dev = Dev::start(&["--nodes", "1", "--", "--maxclients", "77"]);
+    assert_eq!(query(&mut dev.client(1), "CONFIG GET maxclients"), "[maxclients 77]");
+    dev.type_command("cut-off 1", "--faults");
+    assert!(startup_error(&["dev", "--", "--PORT=7"]).contains("--port cannot be a server flag"));
+    assert!(startup_error(&["dev", "--", "redis.conf"]).contains("--include"));
+}
+
+#[test]
 fn shards_run_the_demo_and_continue_from_their_directory() {
     let dir = TempDir::new();
     let dir = dir.path().display().to_string();

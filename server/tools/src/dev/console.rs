@@ -68,6 +68,11 @@ impl steadfast_console::Supervisor for LocalCluster {
     fn demo(&self) -> Option<DemoReport> {
         let counts = self.demo.as_ref()?.counts();
         let (acknowledged, lost) = (counts.acknowledged(), counts.lost);
-        Some(DemoReport { acknowledged, lost, last_problem: counts.last_problem })
+        Some(DemoReport {
+            acknowledged,
+            lost,
+            last_problem: counts.last_problem,
+            stopped: counts.stopped,
+        })
     }
 }

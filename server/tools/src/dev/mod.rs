@@ -1,18 +1,21 @@
 //! `steadfast dev`: runs a cluster of real processes on loopback until a signal stops it.
 //!
-//! `supervisor` owns the processes, `input` passes the user's commands to it, `console` serves the
-//! web console, and `demo` is a load that checks its own results. This file starts these parts and
-//! prints their state. With shards, each shard has its own supervisor and console.
+//! `supervisor` owns the processes, `relay` the connections to them, `input` passes the user's commands to
+//! both, `output` prints their state, `console` serves the web console, and `demo` is a load that checks its
+//! own results. This file starts these parts. With shards, each shard has its own supervisor and console.
 
 mod console;
 mod demo;
 mod input;
+mod output;
 mod ports;
 mod probe;
 mod process_group;
+mod relay;
 mod supervisor;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -28,14 +31,13 @@ use tokio::task::LocalSet;
 use tokio::time::sleep;
 
 use demo::{Demo, DemoCounts};
-use ports::{ClusterSize, FIRST_PORT_MAX, NODES_MAX, PortError, Ports, SHARDS_MAX};
-use supervisor::{
-    NodeStatus, ShardFlags, Supervisor, SupervisorError, data_directory, log_file, secret_file,
-};
+use output::{Output, print_counts};
+use ports::{FIRST_PORT_MAX, Layout, NODES_MAX, PortError, Ports, SHARDS_MAX};
+use relay::{Relays, ReplyDrops};
+use supervisor::{ShardFlags, Supervisor, SupervisorError, data_directory, log_file, secret_file};
 
 use crate::client::args::NodeArgs;
 use crate::paths::PathKind;
-use crate::progress::print_result;
 use crate::shard::ShardError;
 use crate::shard::create::{self, NewShard};
 use crate::signals::StopSignals;
@@ -46,27 +48,48 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SLOW_START: Duration = Duration::from_secs(10);
 /// How long the shards may take to connect to each other.
 const LINK_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often the demo's counts are printed. A terminal gets fewer lines, because the user types
-/// commands there.
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-const TERMINAL_REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The flags that this command chooses for its nodes, or that would take them out of its control.
+const OWN_FLAGS: [&str; 12] = [
+    "cluster",
+    "cluster-port",
+    "cluster-secret-file",
+    "daemonize",
+    "dir",
+    "join",
+    "metrics-port",
+    "node-id",
+    "peer-port",
+    "port",
+    "shard",
+    "tls-cluster",
+];
 
 /// Flags of `steadfast dev`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DevArgs {
     #[command(flatten)]
-    size: ClusterSize,
+    size: Layout,
     /// Run a counter, a lock and a queue that check their own results.
     #[arg(long)]
     demo: bool,
     /// The client port of node 1. The cluster also uses some of the next 40 ports, and 40 more for
-    /// each further shard. The default is 6379, or a higher port if that one is taken.
-    #[arg(long, value_parser = value_parser!(u16).range(1..=i64::from(FIRST_PORT_MAX)))]
+    /// each further shard. The default is 6379, or a higher port if that one is taken. With 0, it chooses
+    /// random free ports.
+    #[arg(long, value_parser = value_parser!(u16).range(0..=i64::from(FIRST_PORT_MAX)))]
     port: Option<u16>,
     /// Keep the data and the logs in this directory, and continue from the data that it holds. The
     /// default is a temporary directory that is removed at exit.
     #[arg(long, value_parser = PathKind::Local)]
     dir: Option<PathBuf>,
+    /// Print one JSON object per line, and answer each command with one.
+    #[arg(long)]
+    json: bool,
+    /// Stop when standard input ends, so that the cluster cannot outlive the program that controls it.
+    #[arg(long)]
+    stop_at_eof: bool,
+    /// Flags for every node, such as `-- --maxmemory 100mb`.
+    #[arg(last = true, value_name = "SERVER_FLAGS")]
+    settings: Vec<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +118,18 @@ enum DevError {
          --port {0}, or choose another --dir"
     )]
     OtherPort(u16),
+    #[error(
+        "--{0} cannot be a server flag of `steadfast dev`, which manages the nodes. No node was started"
+    )]
+    OwnFlag(&'static str),
+    #[error(
+        "the server flags must begin with a name such as --maxmemory. No node was started. For a file, use --include"
+    )]
+    NoFlag,
+    #[error(
+        "new shards cannot be connected if they need a password. All nodes were stopped. Set it later, with CONFIG SET"
+    )]
+    ShardPassword,
     #[error("cannot connect the shards, so all nodes were stopped: {0}")]
     Shards(#[from] ShardError),
     #[error("{node} exited during startup, so all nodes were stopped. Its log ends with: {line}")]
@@ -112,11 +147,13 @@ pub(crate) fn run(args: &DevArgs) -> ExitCode {
     match runtime.map_err(DevError::from).and_then(run) {
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some(counts)) => {
-            print_counts(&counts);
+            print_counts(&counts, args.json);
             ExitCode::from(u8::from(counts.last_problem.is_some()))
         }
         Err(error) => {
-            eprintln!("steadfast: {}.", error.to_string().trim_end_matches('.'));
+            let message = format!("{}.", error.to_string().trim_end_matches('.'));
+            Output { groups: Vec::new(), drops: None, is_json: args.json }
+                .command_ended("", Err(message));
             ExitCode::FAILURE
         }
     }
@@ -125,7 +162,8 @@ pub(crate) fn run(args: &DevArgs) -> ExitCode {
 /// Runs the cluster until a signal arrives. Returns the final counts of the demo, if it has run.
 async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
     let mut signals = StopSignals::listen()?;
-    let ports = choose_ports(args)?;
+    check_settings(&args.settings)?;
+    let (ports, _reservations) = choose_ports(args)?;
     let temporary;
     let dir = if let Some(dir) = &args.dir {
         check_directory(dir, args.size)?;
@@ -136,14 +174,20 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
             created.map_err(|source| DevError::Directory { dir: std::env::temp_dir(), source })?;
         temporary.path()
     };
-    let groups = start_groups(args, dir, ports)?;
+    let drops = args.size.faults.then(Arc::default);
+    let groups = start_groups(args, dir, ports, drops.as_ref())?;
+    let output = Output { groups: groups.clone(), drops, is_json: args.json };
     let mut demo = None;
     let serve = async {
         for group in &groups {
             wait_until_serving(group).await?;
         }
         if args.size.shards.is_some() {
-            fs::write(port_file(dir), groups[0].nodes()[0].addresses.client.port().to_string())?;
+            let first = groups[0].nodes()[0].addresses.client;
+            if !port_file(dir).exists() && probe::needs_password(first) {
+                return Err(DevError::ShardPassword);
+            }
+            fs::write(port_file(dir), first.port().to_string())?;
             assign_slots(&groups).await?;
         }
         let nodes: Vec<_> = groups.iter().map(|group| group.nodes()).collect();
@@ -154,10 +198,13 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
         for group in &groups {
             console::start(group.ports().console(), Arc::clone(group), demo.clone()).await?;
         }
-        print_cluster(&groups, dir, args.dir.is_none());
-        let controlled = groups.clone();
-        thread::Builder::new().spawn(move || input::serve(&controlled))?;
-        print_changes(&groups, nodes, demo.as_ref()).await
+        output.ready(dir, args.dir.is_none());
+        let (controlled, (sender, input_ended)) = (output.clone(), oneshot::channel());
+        thread::Builder::new().spawn(move || sender.send(input::serve(&controlled)))?;
+        tokio::select! {
+            Ok(true) = input_ended, if args.stop_at_eof => Ok(()),
+            result = output.follow(nodes, demo.as_ref()) => result,
+        }
     };
     let result = tokio::select! {
         biased; // a signal must not be reported as a failed start
@@ -168,20 +215,34 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
     result.map(|()| demo.as_ref().map(Demo::counts))
 }
 
-fn choose_ports(args: &DevArgs) -> Result<Vec<Ports>, DevError> {
+fn check_settings(settings: &[String]) -> Result<(), DevError> {
+    if settings.first().is_some_and(|first| !first.starts_with("--")) {
+        return Err(DevError::NoFlag);
+    }
+    let mut names =
+        settings.iter().filter_map(|it| it.strip_prefix("--")?.split(['=', ' ']).next());
+    let own = names.find_map(|name| OWN_FLAGS.into_iter().find(|it| it.eq_ignore_ascii_case(name)));
+    own.map_or(Ok(()), |name| Err(DevError::OwnFlag(name)))
+}
+
+/// Also returns the sockets that reserve random ports.
+fn choose_ports(args: &DevArgs) -> Result<(Vec<Ports>, Vec<UdpSocket>), DevError> {
     let file = args.dir.as_deref().filter(|_| args.size.shards.is_some()).map(port_file);
     let stored = file.and_then(|file| fs::read_to_string(file).ok()?.parse().ok());
-    if let Some(first) = args.port.or(stored) {
+    if let Some(first) = args.port.filter(|port| *port != 0).or(stored) {
         return match stored {
             Some(stored) if stored != first => Err(DevError::OtherPort(stored)),
-            _ => Ok(Ports::starting_at(first, args.size)?),
+            _ => Ok((Ports::starting_at(first, args.size)?, Vec::new())),
         };
+    }
+    if args.port.is_some() {
+        return Ok(Ports::find_random(args.size)?);
     }
     let (ports, reason) = Ports::find_default(args.size)?;
     if let Some(error) = reason {
         eprintln!("steadfast: {error}. Using other ports instead.");
     }
-    Ok(ports)
+    Ok((ports, Vec::new()))
 }
 
 /// Returns the file in which a cluster with shards keeps its first port for later runs.
@@ -203,8 +264,10 @@ fn start_groups(
     args: &DevArgs,
     dir: &Path,
     ports: Vec<Ports>,
+    drops: Option<&Arc<ReplyDrops>>,
 ) -> Result<Vec<Arc<Supervisor>>, DevError> {
-    let settings = if args.demo { Demo::server_settings() } else { Vec::new() };
+    let mut settings = if args.demo { Demo::server_settings() } else { Vec::new() };
+    settings.extend_from_slice(&args.settings);
     let mut planned = Vec::new();
     // All directories exist before a node starts, so that a later run can count the shards.
     for (name, ports) in shard_names().zip(ports) {
@@ -217,7 +280,8 @@ fn start_groups(
         planned.push((dir, ports, shard));
     }
     let start = |(dir, ports, shard): (PathBuf, _, _)| {
-        Ok(Arc::new(Supervisor::start(&dir, ports, shard, &settings)?))
+        let relays = drops.map(|drops| Relays::start(ports, drops)).transpose()?;
+        Ok(Arc::new(Supervisor::start(&dir, ports, shard, &settings, relays)?))
     };
     planned.into_iter().map(start).collect()
 }
@@ -245,7 +309,7 @@ fn create_directory(dir: &Path) -> Result<(), DevError> {
 }
 
 /// Checks that the directory holds either no cluster, or one of the requested size.
-fn check_directory(dir: &Path, size: ClusterSize) -> Result<(), DevError> {
+fn check_directory(dir: &Path, size: Layout) -> Result<(), DevError> {
     let shards = shard_names().take_while(|name| shard_directory(dir, name).exists()).count();
     let nodes = stored_nodes(&if shards > 0 { shard_directory(dir, "a") } else { dir.into() });
     match nodes {
@@ -285,7 +349,7 @@ async fn wait_until_serving(supervisor: &Supervisor) -> Result<(), DevError> {
             let line = supervisor.last_log_line(node.id).unwrap_or_default();
             return Err(DevError::NodeExited { node: supervisor.node_name(node.id), line });
         }
-        let Some(late) = nodes.iter().find(|node| !probe::is_serving(node.addresses.client)) else {
+        let Some(late) = nodes.iter().find(|node| !probe::is_serving(node.addresses)) else {
             return Ok(());
         };
         if hint_time.take_if(|time| *time <= Instant::now()).is_some() {
@@ -298,64 +362,4 @@ async fn wait_until_serving(supervisor: &Supervisor) -> Result<(), DevError> {
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-fn print_cluster(groups: &[Arc<Supervisor>], dir: &Path, is_temporary: bool) {
-    let column = |shard: Option<&str>| shard.map_or_default(|text| format!("{text:<7}"));
-    let shard = column(groups[0].shard().map(|_| "shard"));
-    print_result(format_args!("{shard}{:<6}{:<18}{:<24}pid", "node", "clients", "HTTP"));
-    for group in groups {
-        for NodeStatus { id, addresses, pid, .. } in group.nodes() {
-            let (client, http) = (addresses.client, format!("http://{}", addresses.http));
-            let (shard, pid) = (column(group.shard()), pid.unwrap_or_default());
-            print_result(format_args!("{shard}{id:<6}{client:<18}{http:<24}{pid}"));
-        }
-    }
-    let lifetime = if is_temporary { " (removed at exit)" } else { "" };
-    print_result(format_args!("\nData and logs: {}{lifetime}", dir.display()));
-    let port = groups[0].nodes()[0].addresses.client.port();
-    if groups[0].shard().is_some() {
-        print_result(format_args!(
-            "Connect with:  steadfast cli -c -p {port}, or a cluster client"
-        ));
-        print_result(format_args!("Status:        steadfast shard status -p {port}"));
-    } else {
-        print_result(format_args!("Connect with:  steadfast cli -p {port}"));
-    }
-    for group in groups {
-        let shard = group.shard().map_or_default(|name| format!(" (shard {name})"));
-        print_result(format_args!("Web console:   http://{}{shard}", group.ports().console()));
-    }
-    let help = input::help(groups);
-    print_result(format_args!("\n{help}\nThe cluster is ready. Press Ctrl-C to stop it."));
-}
-
-/// Prints each change to the state of a node, and the counts of the demo. Never returns.
-async fn print_changes<T>(
-    groups: &[Arc<Supervisor>],
-    mut known: Vec<Vec<NodeStatus>>,
-    demo: Option<&Demo>,
-) -> T {
-    let is_terminal = io::stdout().is_terminal();
-    let interval = if is_terminal { TERMINAL_REPORT_INTERVAL } else { REPORT_INTERVAL };
-    let mut next_report = Instant::now() + REPORT_INTERVAL;
-    loop {
-        sleep(POLL_INTERVAL).await;
-        for (group, known) in groups.iter().zip(&mut known) {
-            let nodes = group.nodes();
-            for (node, _) in nodes.iter().zip(&*known).filter(|(node, before)| node != before) {
-                let pid = node.pid.map_or_default(|pid| format!(" (pid {pid})"));
-                print_result(format_args!("{} is {}{pid}", group.node_name(node.id), node.state));
-            }
-            *known = nodes;
-        }
-        if let Some(demo) = demo.filter(|_| next_report <= Instant::now()) {
-            print_counts(&demo.counts());
-            next_report = Instant::now() + interval;
-        }
-    }
-}
-
-fn print_counts(counts: &DemoCounts) {
-    print_result(format_args!("demo: {counts}"));
 }

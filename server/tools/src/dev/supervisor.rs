@@ -14,6 +14,7 @@ use steadfast_server::config::setting_variables;
 
 use super::ports::{NodeAddresses, Ports};
 use super::process_group::ProcessGroup;
+use super::relay::Relays;
 
 /// Environment variables that are meant for another server. The nodes inherit neither these nor
 /// [`setting_variables`].
@@ -36,6 +37,8 @@ pub(super) struct NodeStatus {
     pub(super) state: NodeState,
     /// The process ID, unless the node is stopped.
     pub(super) pid: Option<u32>,
+    /// Whether the node cannot reach its peers.
+    pub(super) is_cut_off: bool,
 }
 
 /// The reason why the supervisor could not start the cluster or change a node.
@@ -45,6 +48,8 @@ pub(super) enum SupervisorError {
     UnknownNode(u64),
     #[error("node {0} is stopped. Nothing was changed. Restart the node first")]
     NodeStopped(u64),
+    #[error("this needs `steadfast dev --faults`. Nothing was changed")]
+    NoRelays,
     #[error("the cluster is shutting down. Nothing was changed")]
     ShutDown,
     #[error("cannot signal node {0}: {1}. Nothing was changed")]
@@ -70,6 +75,7 @@ pub(super) struct Supervisor {
     ports: Ports,
     shard: Option<ShardFlags>,
     processes: Mutex<Processes>,
+    relays: Option<Relays>,
 }
 
 #[derive(Debug)]
@@ -87,6 +93,7 @@ impl Supervisor {
         ports: Ports,
         shard: Option<ShardFlags>,
         settings: &[String],
+        relays: Option<Relays>,
     ) -> Result<Self, SupervisorError> {
         let group = ProcessGroup::new().map_err(SupervisorError::Group)?;
         let members = (1..).zip(ports.nodes()).map(|(id, node)| format!("{id}={}", node.peer));
@@ -104,7 +111,7 @@ impl Supervisor {
             nodes.push(node);
         }
         let processes = Mutex::new(Processes { nodes, group: Some(group) });
-        Ok(Self { dir: dir.to_owned(), ports, shard, processes })
+        Ok(Self { dir: dir.to_owned(), ports, shard, processes, relays })
     }
 
     /// Returns the directory with the data and the logs of the nodes.
@@ -129,7 +136,21 @@ impl Supervisor {
 
     /// Returns the current status of all nodes, in the order of their IDs.
     pub(super) fn nodes(&self) -> Vec<NodeStatus> {
-        self.lock().nodes.iter_mut().map(NodeProcess::status).collect()
+        let is_cut_off = |id| self.relays.as_ref().is_some_and(|relays| relays.is_cut_off(id));
+        self.lock().nodes.iter_mut().map(|node| node.status(is_cut_off(node.id))).collect()
+    }
+
+    pub(super) fn node(&self, id: u64) -> Result<NodeStatus, SupervisorError> {
+        self.nodes().into_iter().find(|node| node.id == id).ok_or(SupervisorError::UnknownNode(id))
+    }
+
+    /// Separates a node from its peers, or ends that. Its clients still reach it.
+    pub(super) fn set_cut_off(&self, id: u64, is_cut_off: bool) -> Result<(), SupervisorError> {
+        self.relays
+            .as_ref()
+            .ok_or(SupervisorError::NoRelays)?
+            .set_cut_off(self.node(id)?.id, is_cut_off);
+        Ok(())
     }
 
     /// Applies `action` to the node with the ID `id`. Killing a stopped node, pausing a paused node
@@ -192,7 +213,11 @@ fn node_command(
     let log = File::options().create(true).append(true).open(log_file(dir, id))?;
     let mut command = Command::new(env::current_exe()?);
     command.arg0("steadfast").args(["server", "--node-id", &id.to_string(), "--cluster", members]);
-    command.args(["--port", &addresses.client.port().to_string()]);
+    command.args(["--port", &addresses.client_listener.port().to_string()]);
+    if addresses.client_listener != addresses.client {
+        command.args(["--cluster-announce-port", &addresses.client.port().to_string()]);
+        command.args(["--peer-port", &addresses.peer_listener.port().to_string()]);
+    }
     command.args(["--metrics-port", &addresses.http.port().to_string()]);
     command.arg("--cluster-secret-file").arg(secret_file(dir));
     command.arg("--dir").arg(data_directory(dir, id)).args(settings);
@@ -220,14 +245,14 @@ impl NodeProcess {
         self.child.as_mut()
     }
 
-    fn status(&mut self) -> NodeStatus {
+    fn status(&mut self, is_cut_off: bool) -> NodeStatus {
         let pid = self.live_child().map(|child| child.id());
         let state = match pid {
             None => NodeState::Stopped,
             Some(_) if self.is_paused => NodeState::Paused,
             Some(_) => NodeState::Running,
         };
-        NodeStatus { id: self.id, addresses: self.addresses, state, pid }
+        NodeStatus { id: self.id, addresses: self.addresses, state, pid, is_cut_off }
     }
 
     fn kill(&mut self) -> Result<(), SupervisorError> {

@@ -1,7 +1,10 @@
 //! The results of the demo, which its threads update.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::dev::probe;
 
 /// The results of the demo since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +21,8 @@ pub(in crate::dev) struct DemoCounts {
     pub(in crate::dev) unexpected: u64,
     /// A description of the latest loss or unexpected reply.
     pub(in crate::dev) last_problem: Option<String>,
+    /// What a user has done that keeps the demo from checking its results.
+    pub(in crate::dev) stopped: Option<&'static str>,
 }
 
 impl DemoCounts {
@@ -33,32 +38,66 @@ impl fmt::Display for DemoCounts {
         write!(out, "{} writes acknowledged ", self.acknowledged())?;
         write!(out, "(counter {counter_writes}, lock {lock_writes}, queue {queue_writes}), ")?;
         write!(out, "{lost} lost, {unexpected} unexpected replies")?;
-        self.last_problem.iter().try_for_each(|problem| write!(out, ". Last problem: {problem}"))
+        self.last_problem
+            .iter()
+            .try_for_each(|problem| write!(out, ". Last problem: {problem}"))?;
+        self.stopped
+            .iter()
+            .try_for_each(|reason| write!(out, ". The demo has stopped, because {reason}"))
     }
 }
 
 /// A shared handle to the counts.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Recorder(Arc<Mutex<DemoCounts>>);
+#[derive(Clone, Debug)]
+pub(super) struct Recorder {
+    counts: Arc<Mutex<DemoCounts>>,
+    nodes: Vec<SocketAddr>,
+    started_ms: i64,
+}
 
 impl Recorder {
-    /// Adds one acknowledged write to the count that `select` returns.
-    pub(super) fn acknowledge(&self, select: fn(&mut DemoCounts) -> &mut u64) {
-        *select(&mut self.lock()) += 1;
+    pub(super) fn new(nodes: Vec<SocketAddr>) -> Self {
+        Self { counts: Arc::default(), nodes, started_ms: chrono::Utc::now().timestamp_millis() }
+    }
+
+    /// Adds one acknowledged write to the count that `select` returns. Fails if the demo has stopped.
+    pub(super) fn acknowledge(
+        &self,
+        select: fn(&mut DemoCounts) -> &mut u64,
+    ) -> Result<(), String> {
+        let mut counts = self.lock();
+        counts.stopped.map_or(Ok(()), |reason| Err(reason.to_owned()))?;
+        *select(&mut counts) += 1;
+        Ok(())
     }
 
     /// Records that acknowledged writes were lost.
     pub(super) fn report_loss(&self, writes: u64, problem: String) {
-        let mut counts = self.lock();
-        counts.lost += writes;
-        counts.last_problem = Some(problem);
+        if let Some(mut counts) = self.unless_caused_by_user() {
+            counts.lost += writes;
+            counts.last_problem = Some(problem);
+        }
     }
 
     /// Records a wrong reply that no lost write explains.
     pub(super) fn report_unexpected(&self, problem: String) {
+        if let Some(mut counts) = self.unless_caused_by_user() {
+            counts.unexpected += 1;
+            counts.last_problem = Some(problem);
+        }
+    }
+
+    /// Stops the demo if a flush or a password explains a problem. Otherwise, returns the counts.
+    fn unless_caused_by_user(&self) -> Option<MutexGuard<'_, DemoCounts>> {
+        let reason = self.nodes.iter().find_map(|node| {
+            if probe::needs_password(*node) {
+                return Some("the nodes now need a password");
+            }
+            probe::has_seen_flush(*node, self.started_ms).then_some("a client has flushed its keys")
+        });
         let mut counts = self.lock();
-        counts.unexpected += 1;
-        counts.last_problem = Some(problem);
+        counts.stopped = counts.stopped.or(reason);
+        counts.stopped.is_none().then_some(counts)
     }
 
     /// Returns a copy of the counts.
@@ -67,6 +106,6 @@ impl Recorder {
     }
 
     fn lock(&self) -> MutexGuard<'_, DemoCounts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -15,7 +15,8 @@ use counts::Recorder;
 /// The pause before a workload starts again after an unexpected reply.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// A handle to the running demo. Any thread may use it. The demo runs until the process ends.
+/// A handle to the running demo. Any thread may use it. The demo runs until the process ends, or until a
+/// user flushes its keys or sets a password.
 #[derive(Clone, Debug)]
 pub(super) struct Demo(Recorder);
 
@@ -28,11 +29,11 @@ impl Demo {
     /// Starts a thread for each workload. `groups` holds the client addresses of the nodes of each
     /// Raft group.
     pub(super) fn start(groups: &[Vec<SocketAddr>]) -> io::Result<Self> {
-        let recorder = Recorder::default();
+        let recorder = Recorder::new(groups.concat());
         for workload in workloads::ALL {
             let (groups, recorder) = (groups.to_vec(), recorder.clone());
             thread::Builder::new().name("steadfast-demo".to_owned()).spawn(move || {
-                loop {
+                while recorder.counts().stopped.is_none() {
                     let Err(problem) = workload(&groups, &recorder);
                     recorder.report_unexpected(problem);
                     thread::sleep(RESTART_DELAY);

@@ -43,7 +43,7 @@ fn counter(groups: &[Vec<SocketAddr>], recorder: &Recorder) -> Result<!, String>
     let mut expected = 1;
     loop {
         let value = number(&mut session, &["INCR", COUNTER])?;
-        recorder.acknowledge(|counts| &mut counts.counter_writes);
+        recorder.acknowledge(|counts| &mut counts.counter_writes)?;
         let problem = || format!("{COUNTER} is {value} instead of {expected}");
         if value > expected || value < 1 {
             return Err(problem());
@@ -69,7 +69,7 @@ fn lock(groups: &[Vec<SocketAddr>], recorder: &Recorder) -> Result<!, String> {
         let owner = format!("holder-after-{last_token}");
         let mut loss = None;
         if let Some(token) = acquire(&mut holder, &owner)? {
-            recorder.acknowledge(|counts| &mut counts.lock_writes);
+            recorder.acknowledge(|counts| &mut counts.lock_writes)?;
             if token <= last_token {
                 return Err(format!("the fencing token of {LOCK} is {token} after {last_token}"));
             }
@@ -79,7 +79,7 @@ fn lock(groups: &[Vec<SocketAddr>], recorder: &Recorder) -> Result<!, String> {
             } else if number(&mut holder, &["DELIFEQ", LOCK, &owner])? == 0 {
                 loss = Some("no longer belonged to its holder");
             } else {
-                recorder.acknowledge(|counts| &mut counts.lock_writes);
+                recorder.acknowledge(|counts| &mut counts.lock_writes)?;
             }
         } else {
             loss = Some("is held although it was released");
@@ -102,11 +102,11 @@ fn queue(groups: &[Vec<SocketAddr>], recorder: &Recorder) -> Result<!, String> {
         while last_pushed < expected + QUEUE_DEPTH {
             last_pushed += 1;
             number(&mut producer, &["LPUSH", QUEUE, &last_pushed.to_string()])?;
-            recorder.acknowledge(|counts| &mut counts.queue_writes);
+            recorder.acknowledge(|counts| &mut counts.queue_writes)?;
         }
         let popped = optional_number(&mut consumer, &["RPOP", QUEUE])?;
         if let Some(job) = popped {
-            recorder.acknowledge(|counts| &mut counts.queue_writes);
+            recorder.acknowledge(|counts| &mut counts.queue_writes)?;
             if !(expected..=last_pushed).contains(&job) {
                 return Err(format!("{QUEUE} delivered job {job} instead of job {expected}"));
             }
