@@ -11,7 +11,7 @@ file_users() {
   local node_benchmarks="turnover application-mixes stalls"
   local in_docker="containers production soak kubernetes release"
   local pytest="clients console ai-libraries chaos upgrade memory disks platforms $in_docker"
-  local all_crates="platforms fresh-clone"
+  local all_crates="platforms fresh-clone install"
   local node_tests="properties long-tests $all_crates"
   local run_tools="$node_tests $pytest"
   local run_node="$run_tools $node_benchmarks"
@@ -38,7 +38,7 @@ $(printf "server/tools/src/%s/ $run_tools\n" bucket cluster offline redis_cli sh
 server/tools/src/dev/             clients console release $all_crates
 server/console/                   clients console containers release $all_crates
 $(printf "server/console/src/%s.rs $run_tools\n" info lib ports resp)
-server/python-client/             clients upgrade production soak release
+server/python-client/             install clients upgrade production soak release
 
 server/bench/
 server/bench/src/                 instructions turnover $all_crates
@@ -69,8 +69,8 @@ $suite/test_memory_limit.py       memory clients
 deploy/                           clients release
 deploy/helm/                      clients kubernetes release
 $(printf "%s $in_docker\n" Dockerfile .dockerignore LICENSE docker-compose. launchpad. services.config)
-README.md                         clients
-docs/                             clients console upgrade fresh-clone $in_docker
+README.md                         clients install
+docs/                             clients console upgrade fresh-clone install $in_docker
 docs/known-problems.md            production fuzz
 docs/book.toml
 docs/images/
@@ -80,6 +80,7 @@ rustfmt.toml
 
 $(printf '.ci/%s\n' deny.toml full inputs.sh install profile record-formats results. ruff.toml run)
 .ci/fresh-clone                   fresh-clone
+.ci/fresh-install                 install
 .ci/fuzz-rustc                    fuzz
 .ci/nextest.toml                  random-commands properties long-tests platforms
 .ci/test                          random-commands properties long-tests platforms

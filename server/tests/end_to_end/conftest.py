@@ -37,6 +37,7 @@ ENVIRONMENTS = {
     "test_langgraph_failover.py": ["latest"],
     "test_other_libraries.py": ["latest"],
     "test_production.py": ["latest"],
+    "test_pytest_plugin.py": ["latest"],
     "test_python_client.py": ["base", "latest"],
     "test_python_features.py": ["base", "latest"],
     "test_python_lock.py": ["base", "latest"],
