@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values. values.schema.json rejects unknown and invalid ones.
+# docs/kubernetes.md describes the installation. values.schema.json rejects unknown and invalid ones.
 
 image:
   # Required. No image is published yet: build one, push it to your registry, and name it here.
@@ -63,7 +63,7 @@ tls:
 
 # One volume per node. The storage class cannot be changed. To change the size, see "Grow the volumes" in docs/kubernetes.md.
 persistence:
-  # Allow 20 times the data limit.
+  # A node can need up to 20 times its data limit, which is 15Gi for the memory below. A full volume refuses writes.
   size: 10Gi
   # Empty for the default storage class.
   storageClass: ""

@@ -202,7 +202,7 @@ pub enum TlsError {
     File { flag: &'static str, path: String, source: Box<dyn Error + Send + Sync> },
     #[error(
         "{problem}: {source}. Nothing was changed. Correct the files before this node restarts. To \
-         change the CA, follow docs/tls.md"
+         change the CA, follow docs/security.md#tls"
     )]
     Rejected { problem: &'static str, source: Box<dyn Error + Send + Sync> },
     #[error("cannot use --tls-protocols {protocols}: {source}")]

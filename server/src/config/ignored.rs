@@ -38,7 +38,7 @@ const TLS_CLUSTER: &str = "there are no Redis replicas; in a cluster, `yes` enab
      explicitly";
 const CIPHERS: &str = "TLS always uses elliptic-curve key exchange with AES-GCM or ChaCha20-Poly1305, so there are \
      no weak ciphers to disable";
-const PASSPHRASE: &str = "private keys with a passphrase are not supported (docs/tls.md)";
+const PASSPHRASE: &str = "private keys with a passphrase are not supported (docs/security.md#tls)";
 const TICKETS: &str = "clients store their own sessions as tickets (see `tls-session-caching`)";
 const SYSLOG: &str = "the log goes to standard output or `logfile`; use systemd or the container runtime to \
      forward it to syslog";

@@ -6,7 +6,7 @@ The test checks that:
 * in the second half, the memory and the file descriptors of node 1 do not grow. It is never restarted, which would hide a leak;
 * no node exits by itself, and none exceeds the disk size in docs/deployment.md.
 
-The option --soak-minutes sets the duration. The samples go to target/soak.jsonl, from which server/bench/soak_chart.py draws a chart."""
+The option --soak-minutes sets the duration. The samples go to target/soak.jsonl."""
 
 import contextlib
 import itertools
