@@ -235,6 +235,11 @@ impl Session {
         }
     }
 
+    /// Returns true if the previous command was this one too.
+    pub(crate) fn is_repeating(&self, command: &str) -> bool {
+        self.last_command == command
+    }
+
     /// Returns the settings for the current command.
     #[inline]
     pub(crate) fn call_settings(&self) -> CallSettings {

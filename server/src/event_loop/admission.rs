@@ -165,7 +165,7 @@ fn awaits_earlier_replies(client: &Client, request: &Request<'_>) -> bool {
     flags.contains(Flags::AWAITS_REPLIES)
         || flags.contains(Flags::AWAITS_MESSAGES) && client.is_subscriber()
         // Other commands must see the change. For the same one, the state machine checks the permission.
-        || replies.is_changing_users() && request.command.name() != client.session.borrow().last_command
+        || replies.is_changing_users() && !client.session.borrow().is_repeating(request.command.name())
         // A write would take the search into the log, where it would block the node.
         || replies.is_searching() && !matches!(request.route, Route::Read(_))
         // The change decides which commands a RESP2 client may send.

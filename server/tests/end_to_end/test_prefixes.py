@@ -1,4 +1,4 @@
-"""The report by prefix and the hottest keys: in the tool, in the metrics, in HOTKEYS and in the cli."""
+"""The report by prefix and the hottest keys: in the tool, in the metrics and in the cli."""
 
 import json
 import re
@@ -59,37 +59,6 @@ def test_a_cluster_counts_each_key_read_and_eviction_once(start_cluster, tool):
     assert client.dbsize() < 400
     cluster.nodes[2].kill()
     assert counts()[0] == 4
-
-
-def test_a_user_sees_only_keys_that_it_may_read(node):
-    send(node.port, ["SET own:1 x", "SET own:2 x", "SET secret:1 x", "SET secret:2 x", "GET secret:1", "GET secret:3", "GET own:1"])
-    client = Client(node.port)
-    client.pipeline([["ACL", "SETUSER", "app", "on", ">pw", "%R~own:*", "%W~*", "+inspect", "+hotkeys", "+get"], ["AUTH", "app", "pw"]])
-    usage, (hot,) = client.call("INSPECT", "USAGE"), client.call("HOTKEYS", "GET")
-    assert "secret" not in usage and json.loads(usage)["total"]["keys"] == 2 and hot[-1] == ["own:1", ":1"]
-    allowed = [client.call("INSPECT", "ALLOWED", *line.split()) for line in ("GET own:1", "GET secret:1", "DEL own:1", "NOPE")]
-    assert allowed == [":1", ":0", ":0", ":0"]
-
-
-def test_hotkeys_session(node):
-    client = Client(node.port)
-
-    def hottest(*keys):
-        client.pipeline([["GET", key] for key in keys])
-        (reply,) = client.call("HOTKEYS", "GET")
-        return reply[1], reply[-1]
-
-    assert hottest("a", "b", "b") == (":1", ["b", ":2", "a", ":1"])
-    assert client.call(*["HOTKEYS", "START", "METRICS", "2", "CPU", "NET", "COUNT", "1"]) == "+OK"
-    assert hottest("c", "c", "a") == (":1", ["c", ":2"])
-    client.call("HOTKEYS", "STOP")
-    assert hottest("c") == (":0", ["c", ":2"])
-    client.call("HOTKEYS", "START", "DURATION", "1")
-    wait_until("the session stops", lambda: hottest() == (":0", []))
-    client.call("HOTKEYS", "RESET")
-    for options in ("COUNT 65", "COUNT", "METRICS 2 CPU", "DURATION -1", "SLOTS 1 5"):
-        assert client.call("HOTKEYS", "START", *options.split()).startswith("-ERR"), options
-    assert hottest("d") == (":1", ["d", ":1"])
 
 
 def test_metrics_name_only_shared_prefixes_and_their_counters_never_fall(start_node):

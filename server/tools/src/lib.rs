@@ -65,7 +65,7 @@ pub fn run(allocator: &SpillingAllocator) -> ExitCode {
         // The nodes must be able to use the directories that this process creates.
         Command::Dev(args) => match drop_root() {
             Ok(()) => dev::run(&args),
-            Err(error) => offline::exit_code(Err(error)),
+            Err(error) => progress::exit_code(Err(error)),
         },
         Command::Import(args) => transfer::import(&args),
         Command::Backup(args) => transfer::backup::run(&args),

@@ -5,6 +5,7 @@
 
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::process::ExitCode;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -23,6 +24,13 @@ pub(crate) fn print_result(line: impl Display) {
 /// [`Progress::notice`] instead.
 pub(crate) fn print_notice(line: impl Display) {
     let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+}
+
+/// Prints the error of a tool, if there is one, and returns the tool's exit code.
+pub(crate) fn exit_code(result: Result<(), impl Display>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    print_notice(format_args!("steadfast: {error}"));
+    ExitCode::FAILURE
 }
 
 /// Formats rows as aligned columns.

@@ -18,7 +18,7 @@ impl Project {
         fs::create_dir_all(&bin).expect("create directory");
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../launchpad.sh");
         fs::copy(script, path.join("launchpad.sh")).expect("path exists");
-        for tool in ["dirname", "sed", "tr"] {
+        for tool in ["dirname", "sed", "tail", "tr"] {
             let candidates = ["/bin", "/usr/bin"].map(|candidate| Path::new(candidate).join(tool));
             let found = candidates
                 .iter()

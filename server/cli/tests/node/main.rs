@@ -34,6 +34,7 @@ mod harness;
 mod help_texts;
 mod history;
 mod hits_and_misses;
+mod hot_keys;
 mod info;
 mod input;
 mod inspect;

@@ -66,7 +66,9 @@ fn startup_errors_contain_no_password() {
         let error = startup_error(&["server", &file]);
         assert!(!error.contains("hunter2"), "{error}");
     }
-    for text in ["hunter2", "user bob\ton\t>hunter2", "user bob on +@all\t>hunter2"] {
+    for text in
+        ["hunter2", "user bob\ton\thunter2", "user bob on +@all>hunter2", "user bob # >hunter2"]
+    {
         fs::write(&file, text).expect("the directory is writable");
         let error = startup_error(&["server", "--aclfile", &file]);
         assert!(error.contains("redis.conf:1") && !error.contains("hunter2"), "{error}");

@@ -40,7 +40,7 @@ fn binary_is_a_drop_in_replacement_for_redis() {
     let error = Command::new(path("redis-server")).arg(&file).output().expect("the binary runs");
     let stderr_output = String::from_utf8_lossy(&error.stderr).into_owned();
     assert!(
-        stderr_output.contains("line 3 of") && stderr_output.contains("wrong number"),
+        stderr_output.contains("line 3 of") && stderr_output.contains("a line of its own"),
         "{stderr_output}"
     );
     fs::write(&file, format!("# ours\nappendonly yes\nmaxclients 77\ndir \"{}\"\n", path("data")))

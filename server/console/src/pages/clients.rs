@@ -155,11 +155,11 @@ async fn client_table(node: &mut NodeConnection, query: &ClientsQuery) -> Result
             }
         }
     };
+    let first = (query.from > 0).then(|| query.url(&query.search, 0));
+    let next = (end < clients.len()).then(|| query.url(&query.search, end));
     Ok(html! {
         (table(&["ID", "Address", "Name", "User", "Last command", ">Age", ">Idle", ">Memory", ">Actions"], &rows))
-        .note hidden[clients.len() <= SHOWN_CLIENTS_MAX] {
-            (pager(&note, (query.from > 0).then(|| query.url(&query.search, 0)), (end < clients.len()).then(|| query.url(&query.search, end))))
-        }
+        .note hidden[clients.len() <= SHOWN_CLIENTS_MAX] { (pager(&note, first, next)) }
     })
 }
 

@@ -247,7 +247,10 @@ async fn read_part(
             let rows = html! {
                 @for (position, member) in set.items().iter().enumerate() {
                     @let part = format!("{position} {elements} {from}");
-                    tr { (query.cell(member, part.as_bytes(), None)) td.number { (query.edit_link(Kind::EditMember, member.bytes(), member)) } }
+                    tr {
+                        (query.cell(member, part.as_bytes(), None))
+                        td.number { (query.edit_link(Kind::EditMember, member.bytes(), member)) }
+                    }
                 }
             };
             Ok((table(&["Member", ">Actions"], &rows), next))

@@ -120,7 +120,7 @@ impl BucketPath {
     ) -> io::Result<()> {
         while !range.is_empty() {
             let start = range.start;
-            // An attempt that has got further starts the count of retries anew.
+            // An attempt that has got further resets the count of retries.
             let read = with_retries(|| {
                 self.read_once(&mut range, write)
                     .or_else(|it| (range.start > start).then_some(()).ok_or(it))

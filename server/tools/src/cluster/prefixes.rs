@@ -10,8 +10,7 @@ use steadfast_status::{Contact, PrefixRow, UsageReply};
 
 use super::discovery::{connect, probe_all, query_text, shard_name};
 use crate::client::args::NodeArgs;
-use crate::offline::exit_code;
-use crate::progress::{print_notice, print_result, table};
+use crate::progress::{exit_code, print_notice, print_result, table};
 
 const HOT_KEYS_MAX: usize = 10;
 

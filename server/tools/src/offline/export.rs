@@ -17,11 +17,10 @@ use steadfast_server::private_files::{create_private_file, rename_durably, with_
 use steadfast_server::redis_format::{ExportOptions, ExportedKeys, RdbCompatibility, export_state};
 use thiserror::Error;
 
-use crate::offline::exit_code;
 use crate::offline::past::{self, DirArgs, parse_point};
 use crate::offline::replay::{self, ReplayError, ReplayResult};
 use crate::paths::PathKind;
-use crate::progress::{Progress, Unit, print_notice, print_result};
+use crate::progress::{Progress, Unit, exit_code, print_notice, print_result};
 use crate::signals::on_stop_signal;
 
 /// The default of Redis's setting `databases`.

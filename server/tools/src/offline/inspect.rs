@@ -18,8 +18,9 @@ use steadfast_replication::types::{EntryKind, LogEntry};
 use steadfast_server::os::FileDisk;
 
 use crate::offline::logged_requests::{RequestNumbers, describe_control};
-use crate::offline::{exit_code, replay};
+use crate::offline::replay;
 use crate::paths::local_text;
+use crate::progress::exit_code;
 
 /// The subcommands of `steadfast inspect`.
 #[derive(Debug, Subcommand)]

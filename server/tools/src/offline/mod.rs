@@ -12,13 +12,3 @@ pub(crate) mod past;
 pub(crate) mod recover;
 mod replay;
 mod steps;
-
-use std::fmt::Display;
-use std::process::ExitCode;
-
-/// Prints the error of a tool, if there is one, and returns the tool's exit code.
-pub(crate) fn exit_code(result: Result<(), impl Display>) -> ExitCode {
-    let Err(error) = result else { return ExitCode::SUCCESS };
-    eprintln!("steadfast: {error}");
-    ExitCode::FAILURE
-}

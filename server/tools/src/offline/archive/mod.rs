@@ -25,10 +25,9 @@ use target::Target;
 
 use crate::bucket::archives::folder_name;
 use crate::bucket::{BucketDisk, BucketPath, Listing};
-use crate::offline::exit_code;
 use crate::offline::past::{DirArgs, is_data_directory, is_running, wait_for_commit};
 use crate::paths::PathKind;
-use crate::progress::{Progress, Unit, print_notice, print_result};
+use crate::progress::{Progress, Unit, exit_code, print_notice, print_result};
 use crate::schedule::{MetricsArgs, Schedule, parse_duration, parse_interval};
 use crate::signals::{StopSignal, on_stop_signal};
 

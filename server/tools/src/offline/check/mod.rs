@@ -20,9 +20,8 @@ use steadfast_server::redis_format::check_coverage;
 pub(crate) use rdb::{RdbSummary, verify_rdb};
 
 use crate::bucket::{BucketPath, archives};
-use crate::offline::exit_code;
 use crate::offline::past::is_archive;
-use crate::progress::{Progress, Unit, print_result};
+use crate::progress::{Progress, Unit, exit_code, print_result};
 
 /// Prints the report. Fails if anything is damaged or incomplete, or if there is nothing to check.
 pub(crate) fn run(path: &Path) -> ExitCode {

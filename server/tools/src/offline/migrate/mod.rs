@@ -29,9 +29,9 @@ use crate::offline::check::rdb::verify_rdb;
 use crate::offline::recover::{
     RecoverError, ShardOutputs, check_distinct, how_to_start, output, random_id,
 };
-use crate::offline::{exit_code, past, replay};
+use crate::offline::{past, replay};
 use crate::paths::PathKind;
-use crate::progress::print_notice;
+use crate::progress::{exit_code, print_notice};
 use crate::signals::{StopSignals, on_stop_signal};
 
 /// The file that a node imports at its first start.

@@ -29,11 +29,10 @@ pub(crate) use output::temporary_dir;
 use shard::SeenShards;
 pub(super) use shard::ShardOutputs;
 
-use crate::offline::exit_code;
 use crate::offline::past::{self, DirArgs};
 use crate::offline::replay::{ReplayResult, Skip, replay};
 use crate::paths::PathKind;
-use crate::progress::print_notice;
+use crate::progress::{exit_code, print_notice};
 use crate::signals::{StopSignals, on_stop_signal};
 
 /// Flags of `steadfast recover`.
