@@ -24,6 +24,10 @@ for /f "usebackq eol=# tokens=1* delims==" %%a in (`type services.config`) do (
     echo services.config: ignoring a line that sets neither ENABLE_REDIS nor STEADFAST_IMAGE. Remove any byte-order mark or "export".
   )
   for /f "tokens=1" %%n in ("%%a") do if /i "%%n"=="ENABLE_REDIS" (
+    for /f "tokens=2" %%w in ("%%a") do (
+      echo services.config: the line with ENABLE_REDIS is not of the form NAME=value. Nothing was started.
+      exit /b 2
+    )
     set ENABLED=
     for /f "tokens=1 delims=# " %%v in ("%%b") do set ENABLED=%%~v
   )

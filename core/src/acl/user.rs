@@ -11,6 +11,7 @@ use super::check::{AclRequest, DenialReason};
 use super::selector::Selector;
 use crate::base::cost::{self, Work};
 use crate::base::error::ReplyError;
+use crate::spec::KeyAccess;
 use crate::spec::args::keyword;
 use crate::spec::local_commands::CommandNames;
 
@@ -278,6 +279,14 @@ impl User {
             }
         }
         Err(denied.expect("every user has its root selector"))
+    }
+
+    /// Returns whether the user may read a key, whatever the command.
+    pub fn allows_reading(&self, key: &[u8]) -> bool {
+        let work =
+            self.all_selectors().map(|it| it.work_to_match(key)).fold(0, usize::saturating_add);
+        work as u64 <= cost::EXCESS_MAX
+            && self.all_selectors().any(|selector| selector.allows_key(key, KeyAccess::READ))
     }
 
     /// Returns whether the user may access a channel, or subscribe to exactly this pattern.

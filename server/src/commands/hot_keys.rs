@@ -12,7 +12,6 @@ use steadfast_core::spec::{
 
 use super::LocalHandler::{self, Plain};
 use super::help::help;
-use super::inspect::key_filter;
 use super::replies::{integer, map};
 use super::{Context, LocalOutcome};
 use crate::client::session::Session;
@@ -63,11 +62,20 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     ],
 };
 
+/// Leaves out the keys that the user may not read.
+pub(super) fn read_filter<'a>(
+    session: &Session,
+    node: &'a Context<'_>,
+) -> impl Fn(&[u8]) -> bool + use<'a> {
+    let user = node.machine().users().get(session.login.name());
+    move |key| user.is_some_and(|user| user.allows_reading(key))
+}
+
 fn get(session: &Session, node: &Context<'_>) -> Reply<'static> {
     let HotKeysSession { count, stopped, .. } = &node.replica.activity_window.session;
     let TimedActivity { activity, since, until } =
         stopped.clone().unwrap_or_else(|| node.replica.key_activity(node.front.env.now()));
-    let may_list = key_filter(session, node);
+    let may_list = read_filter(session, node);
     let keys = activity.hottest().into_iter().filter(|(_, name, _)| may_list(name));
     let keys = keys.take(count.unwrap_or(DEFAULT_COUNT));
     let keys = keys.flat_map(|(_, name, reads)| [Reply::bulk_owned(name), integer(reads)]);

@@ -189,7 +189,7 @@ fn allowed(session: &Session, node: &Context<'_>, argv: &[&[u8]]) -> LocalOutcom
 
 fn usage(session: &Session, node: &Context<'_>) -> UsageReply {
     let TimedActivity { activity, since, until } = node.replica.key_activity(node.front.env.now());
-    let may_list = key_filter(session, node);
+    let may_list = hot_keys::read_filter(session, node);
     let row = |PrefixUsage { prefix, amounts: [keys, bytes, hits, misses, evictions] }| PrefixRow {
         prefix: escape(prefix),
         keys,
@@ -367,10 +367,7 @@ fn count(argument: &[u8]) -> Result<usize, ReplyError> {
 
 /// Leaves out the keys that the user may not inspect. Otherwise an open console would be denied each
 /// of them at every refresh, and would push all other entries out of `ACL LOG`.
-pub(super) fn key_filter<'a>(
-    session: &Session,
-    node: &'a Context<'_>,
-) -> impl Fn(&[u8]) -> bool + use<'a> {
+fn key_filter<'a>(session: &Session, node: &'a Context<'_>) -> impl Fn(&[u8]) -> bool + use<'a> {
     let user = node.machine().users().get(session.login.name());
     move |key| {
         user.is_some_and(|user| {

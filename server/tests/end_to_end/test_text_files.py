@@ -92,6 +92,23 @@ def test_password_secret_and_certificates(variant, file, pem, processes, binary,
     assert redis.Redis("127.0.0.1", tls_port, password=PASSWORD, ssl=True, ssl_ca_certs=trusted).set("key", "value")
 
 
+@pytest.mark.parametrize("variant", ["crlf", "utf8-bom", "utf16-le", "utf16-be"])
+def test_commands_follow_a_password_in_the_input(variant, start_node, binary):
+    node = start_node("--requirepass", PASSWORD)
+    for options in ([], ["--pipe"]):
+        text = SAVED_AS[variant](f"{PASSWORD}\n" + "incr counter\n" * 100)
+        subprocess.run([binary, "cli", "-p", str(node.port), "--askpass", *options], input=text, check=True, timeout=60)
+    assert redis.Redis(port=node.port, password=PASSWORD).get("counter") == b"200"
+
+
+def test_bundle_of_a_bucket_is_read_like_the_others(file, pem, binary, node):
+    bundle = file("bundle", (pem[0] + pem[0].replace("CERTIFICATE", "TRUSTED CERTIFICATE")).encode("utf-16"))
+    variables = {"AWS_CA_BUNDLE": str(bundle), "AWS_ENDPOINT_URL": f"https://127.0.0.1:{free_port()}"}
+    argv = [binary, "backup", "-p", str(node.port), "s3://bucket/backup.rdb"]
+    message = subprocess.run(argv, env=variables, capture_output=True, text=True, timeout=60, check=False).stderr
+    assert "AWS_CA_BUNDLE" in message and "openssl x509" in message, message
+
+
 def test_password_of_a_user_need_not_be_utf8(file, start_node):
     node = start_node("--aclfile", file("users.acl", b"user app on >gr\xf6\xdfe +ping\n"))
     assert redis.Redis(port=node.port, username="app", password=b"gr\xf6\xdfe").ping()

@@ -305,6 +305,26 @@ fn the_demo_stops_after_a_flush_and_reports_no_loss() {
 }
 
 #[test]
+fn included_file_cannot_move_or_detach_a_node() {
+    let dir = TempDir::new();
+    let (file, data) = (dir.path().join("redis.conf"), dir.path().join("data"));
+    let settings = format!("port 1\ndaemonize yes\ndir {}\nmaxclients 77\n", data.display());
+    fs::write(&file, settings).expect("the directory is writable");
+    let dev = Dev::start(&["--nodes", "1", "--", "--include", &file.to_string_lossy()]);
+    assert_eq!(query(&mut dev.client(1), "CONFIG GET maxclients"), "[maxclients 77]");
+    assert_eq!(query(&mut dev.client(1), "CONFIG GET daemonize"), "[daemonize no]");
+    assert!(!data.exists());
+}
+
+#[test]
+fn end_of_input_stops_a_cluster_that_never_becomes_ready() {
+    let flags =
+        ["dev", "--nodes", "1", "--port", "0", "--stop-at-eof", "--", "--bind", "127.0.0.2"];
+    let mut dev = steadfast(&flags).stdin(Stdio::null()).spawn().expect("spawn steadfast");
+    assert!(wait_for("the process exits", || dev.try_wait().expect("poll process")).success());
+}
+
+#[test]
 fn server_flags_reach_the_nodes_unless_they_would_break_the_cluster() {
     let mut dev = Dev::start(&["--nodes", "1", "--", "--maxclients", "77"]);
     assert_eq!(query(&mut dev.client(1), "CONFIG GET maxclients"), "[maxclients 77]");

@@ -46,7 +46,10 @@ fn user_sees_only_keys_that_it_may_read() {
     assert_replies(
         client,
         &[
-            ("ACL SETUSER app on >word %R~own:* %W~* +inspect +hotkeys +get", "+OK"),
+            (
+                "ACL SETUSER app on >word %R~own:* %W~* +inspect|usage +inspect|allowed +hotkeys +get",
+                "+OK",
+            ),
             ("AUTH app word", "+OK"),
         ],
     );

@@ -78,7 +78,10 @@ impl Search {
         let pattern = unescape_pattern(if self.is_filtered() { &self.pattern } else { "*" });
         let until = Instant::now() + PAGE_TIME;
         let mut found = Found { keys: Vec::new(), next: self.cursor, examined: 0 };
-        let literal = self.literal_keys(node).await;
+        let literal = match scan {
+            Scan::AllKeys => self.literal_keys(node).await,
+            Scan::LocksAndQueues => Vec::new(), // only the scan knows whether a string is a lock
+        };
         loop {
             // Examine as many keys as should fill the page at the rate of matches so far.
             let (matches, began) = (found.keys.len() as u64, Instant::now());

@@ -71,11 +71,10 @@ impl PrefixMetrics {
         let (_, prefixes) = node.machine().prefix_usage(&activity, SHARING_KEYS_MIN, &|_| true);
         let updated = prefixes.into_iter().map(|PrefixUsage { prefix, mut amounts }| {
             let label = escape(prefix);
-            if let Some(known) = self.values.get(&label) {
-                amounts[2..].copy_from_slice(&known[2..]);
-                let own = new.iter().filter(|event| event.name.starts_with(prefix));
-                own.for_each(|event| amounts[2 + event.kind as usize] += event.weight);
-            }
+            // A series that returns starts from 0, so that no event is counted twice.
+            amounts[2..].copy_from_slice(&self.values.get(&label).unwrap_or(&[0; 5])[2..]);
+            let own = new.iter().filter(|event| event.name.starts_with(prefix));
+            own.for_each(|event| amounts[2 + event.kind as usize] += event.weight);
             (label, amounts)
         });
         self.values = updated.collect();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
-use steadfast_server::os::ServerVerifier;
+use steadfast_server::os::{ServerVerifier, read_certificates};
 use ureq::http::{Request, Response};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
@@ -60,11 +60,13 @@ fn locate(name: &str, endpoint: Option<String>, region: &str) -> io::Result<Buck
 
 fn verifier() -> io::Result<ServerVerifier> {
     let found = match variable(&["AWS_CA_BUNDLE"]) {
-        Some(file) => rustls_native_certs::load_certs_from_paths(Some(Path::new(&file)), None),
-        None => rustls_native_certs::load_native_certs(),
+        Some(file) => read_certificates(Path::new(&file)).map_err(|error| {
+            io::Error::other(format!("cannot use the file in AWS_CA_BUNDLE: {error}"))
+        })?,
+        None => rustls_native_certs::load_native_certs().certs,
     };
     let text = "found no CA certificates for the bucket. Set AWS_CA_BUNDLE to a readable PEM file";
-    ServerVerifier::new(found.certs, true).ok_or_else(|| io::Error::other(text))
+    ServerVerifier::new(found, true).ok_or_else(|| io::Error::other(text))
 }
 
 /// Chooses the proxy by the scheme of the server, as curl does. `ureq` takes the first variable that is set.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 use steadfast_console::{NodeAction, NodeState};
+use tokio::sync::oneshot;
 
 use super::POLL_INTERVAL;
 use super::output::Output;
@@ -29,13 +30,18 @@ pub(super) fn help(output: &Output) -> String {
     )
 }
 
-/// Runs commands until standard input ends, and returns true. Returns false at once in a shell's
+/// Runs commands, once the cluster is `ready`, until standard input ends, and returns true. Returns false at once in a shell's
 /// background job, because reading from the terminal would suspend such a job.
-pub(super) fn serve(output: &Output) -> bool {
+pub(super) fn serve(output: &Output, ready: oneshot::Receiver<()>) -> bool {
     if tcgetpgrp(io::stdin()).is_ok_and(|foreground| foreground != getpgrp()) {
         return false;
     }
-    for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
+    let mut input = io::stdin().lock();
+    // The end of the input must be noticed even if the cluster never becomes ready.
+    if input.fill_buf().is_ok_and(<[u8]>::is_empty) || ready.blocking_recv().is_err() {
+        return true;
+    }
+    for line in input.split(b'\n').map_while(Result::ok) {
         if !line.trim_ascii().is_empty() {
             let line = String::from_utf8_lossy(&line);
             output.command_ended(line.trim(), execute(output, line.trim()));

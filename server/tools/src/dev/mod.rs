@@ -177,6 +177,9 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
     let drops = args.size.faults.then(Arc::default);
     let groups = start_groups(args, dir, ports, drops.as_ref())?;
     let output = Output { groups: groups.clone(), drops, is_json: args.json };
+    let ((ready, became_ready), (sender, input_ended)) = (oneshot::channel(), oneshot::channel());
+    let controlled = output.clone();
+    thread::Builder::new().spawn(move || sender.send(input::serve(&controlled, became_ready)))?;
     let mut demo = None;
     let serve = async {
         for group in &groups {
@@ -199,16 +202,13 @@ async fn run_cluster(args: &DevArgs) -> Result<Option<DemoCounts>, DevError> {
             console::start(group.ports().console(), Arc::clone(group), demo.clone()).await?;
         }
         output.ready(dir, args.dir.is_none());
-        let (controlled, (sender, input_ended)) = (output.clone(), oneshot::channel());
-        thread::Builder::new().spawn(move || sender.send(input::serve(&controlled)))?;
-        tokio::select! {
-            Ok(true) = input_ended, if args.stop_at_eof => Ok(()),
-            result = output.follow(nodes, demo.as_ref()) => result,
-        }
+        let _ = ready.send(()); // the input may have ended
+        output.follow(nodes, demo.as_ref()).await
     };
     let result = tokio::select! {
         biased; // a signal must not be reported as a failed start
         () = signals.recv() => Ok(()),
+        Ok(true) = input_ended, if args.stop_at_eof => Ok(()),
         result = serve => result,
     };
     groups.iter().for_each(|group| group.shut_down());

@@ -212,7 +212,9 @@ fn node_command(
 ) -> io::Result<Command> {
     let log = File::options().create(true).append(true).open(log_file(dir, id))?;
     let mut command = Command::new(env::current_exe()?);
-    command.arg0("steadfast").args(["server", "--node-id", &id.to_string(), "--cluster", members]);
+    // The last value wins, so an included file cannot take the node out of the supervisor's control.
+    command.arg0("steadfast").arg("server").args(settings);
+    command.args(["--daemonize", "no", "--node-id", &id.to_string(), "--cluster", members]);
     command.args(["--port", &addresses.client_listener.port().to_string()]);
     if addresses.client_listener != addresses.client {
         command.args(["--cluster-announce-port", &addresses.client.port().to_string()]);
@@ -220,7 +222,7 @@ fn node_command(
     }
     command.args(["--metrics-port", &addresses.http.port().to_string()]);
     command.arg("--cluster-secret-file").arg(secret_file(dir));
-    command.arg("--dir").arg(data_directory(dir, id)).args(settings);
+    command.arg("--dir").arg(data_directory(dir, id));
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     for name in setting_variables().chain(SERVER_VARIABLES) {
         command.env_remove(name);

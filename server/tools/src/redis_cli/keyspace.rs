@@ -275,7 +275,9 @@ fn print_most_read(session: &mut Session) -> Result<bool, CliError> {
         .map(|(reads, name)| hot_key_line(reads, &String::from_utf8_lossy(&quoted(&name))));
     let (seconds, lines) = (usage.milliseconds.div_ceil(1000), lines.collect::<String>());
     write_stdout(format!(
-        "\n-------- summary -------\n\nCounted the reads on this node in the last {seconds} s.\n{lines}"
+        "\n-------- summary -------\n\nCounted the reads on this node in the last {seconds} s. \
+         Only its {} most read keys are known, across all databases.\n{lines}",
+        usage.hottest.len()
     ))?;
     Ok(true)
 }

@@ -9,6 +9,7 @@
 
 mod docs;
 mod history;
+mod input;
 mod interrupts;
 mod keyspace;
 mod latency;

@@ -1,7 +1,6 @@
 //! Runs a single command from the command line, or a script file (`--eval`).
 
 use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 use steadfast_server::config::input_files::decode_all;
@@ -53,12 +52,9 @@ fn prepare_args(options: &Options, mut args: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>
 }
 
 fn read_stdin() -> Result<Vec<u8>, CliError> {
-    let mut text = Vec::new();
-    let read = std::io::stdin().lock().read_to_end(&mut text);
-    read.map_err(|error| {
+    super::input::read_value().map_err(|error| {
         CliError::failed(format!("Reading from standard input: {}", io_error_message(&error)))
-    })?;
-    Ok(text)
+    })
 }
 
 /// Builds the `EVAL` command for a script file. A comma separates the keys from the arguments.

@@ -2,25 +2,22 @@
 //! receiving are interleaved, because the server would stop reading if its replies were not
 //! consumed.
 
-use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use steadfast_server::config::input_files::decode;
 use steadfast_server::os::random_seed;
 use steadfast_server::resp::{Frame, FrameReader, encode_command};
 
-use super::CliError;
 use super::print::{print_error, write_stdout};
 use super::session::Session;
+use super::{CliError, input};
 use crate::client::{Stream, io_error_message};
 
 /// Sends standard input, followed by an `ECHO` of a random marker that identifies the last reply.
 struct PipeStream {
     stream: Stream,
-    input: Box<dyn Read>,
     output: Vec<u8>,
     sent: usize,
     input_done: bool,
@@ -37,12 +34,8 @@ pub(super) fn run(session: Session) -> Result<(), CliError> {
     let stream = session.into_connection().ok_or_else(not_connected)?.into_stream();
     stream.socket().set_nonblocking(true).map_err(|error| CliError::connection_lost(&error))?;
     let end_marker = format!("{:010x}{:010x}", random_seed() >> 24, random_seed() >> 24);
-    // `io::stdin` has a buffer, which would hide input from `poll`.
-    let input = io::stdin().as_fd().try_clone_to_owned();
-    let input = input.map_err(|error| CliError::failed(io_error_message(&error)))?;
     let pipe = PipeStream {
         stream,
-        input: Box::new(decode(File::from(input))),
         output: Vec::new(),
         sent: 0,
         input_done: false,
@@ -86,7 +79,7 @@ impl PipeStream {
     /// marker.
     fn fill(&mut self) -> io::Result<()> {
         self.output.resize(64 << 10, 0);
-        let read = self.input.read(&mut self.output)?;
+        let read = input::read(&mut self.output)?;
         self.output.truncate(read);
         self.sent = 0;
         if read == 0 {
@@ -139,13 +132,6 @@ impl PipeStream {
     }
 }
 
-/// Returns whether standard input can be read without blocking.
-fn has_input() -> io::Result<bool> {
-    let input = io::stdin();
-    let mut fds = [PollFd::from_borrowed_fd(input.as_fd(), PollFlags::IN)];
-    Ok(poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }))? > 0)
-}
-
 impl Read for PipeStream {
     /// Reads reply data. While waiting for a reply, sends more input.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -161,7 +147,7 @@ impl Read for PipeStream {
                 }
             }
             let has_unsent = send_result?;
-            if !has_unsent && !self.input_done && has_input()? {
+            if !has_unsent && !self.input_done && input::is_ready()? {
                 self.fill()?;
             } else {
                 self.wait(has_unsent)?;

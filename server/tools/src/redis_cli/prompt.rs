@@ -6,7 +6,7 @@
 //! shells, draws its own prompt and is several times larger.
 
 use std::borrow::Cow;
-use std::io::{self, BufRead, BufReader, IsTerminal};
+use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use rustyline::completion::Completer;
@@ -17,9 +17,7 @@ use rustyline::history::MemHistory;
 use rustyline::validate::Validator;
 use rustyline::{Config, Context, Editor, Helper};
 use steadfast_core::base::quoting::split_args;
-use steadfast_server::config::input_files::{decode, decode_all};
 
-use super::CliError;
 use super::docs::{self, CommandDocs};
 use super::history::{History, LINES_MAX, dotfile};
 use super::interrupts::Interrupts;
@@ -27,6 +25,7 @@ use super::options::Options;
 use super::print::{OutputFormat, write_stdout};
 use super::quote::leading_number;
 use super::session::Session;
+use super::{CliError, input};
 use crate::client::io_error_message;
 
 /// The duration of a command is printed if it takes at least this long.
@@ -68,17 +67,16 @@ pub(super) fn run(options: Options) -> Result<(), CliError> {
 
 /// Runs commands from a file or pipe, without a prompt. The input need not be UTF-8.
 fn without_terminal(session: &mut Session) -> Result<(), CliError> {
-    let mut input = BufReader::new(decode(io::stdin()));
-    loop {
-        let mut line = Vec::new();
-        let read = input.read_until(b'\n', &mut line);
-        if read.map_err(|error| CliError::failed(io_error_message(&error)))? == 0 {
-            return Ok(());
-        }
-        if !run_line(session, split_args(line.trim_ascii_end()), None)? {
-            return Ok(());
+    while let Some(line) = read_line()? {
+        if !run_line(session, split_args(&line), None)? {
+            break;
         }
     }
+    Ok(())
+}
+
+fn read_line() -> Result<Option<Vec<u8>>, CliError> {
+    input::read_line().map_err(|error| CliError::failed(io_error_message(&error)))
 }
 
 /// Splits a line into an optional leading repeat count and the command.
@@ -258,11 +256,7 @@ impl Helper for PromptHelper {}
 /// Prompts for a password, and masks the input with asterisks.
 pub(super) fn ask_password() -> Result<Vec<u8>, CliError> {
     if !io::stdin().is_terminal() {
-        let mut line = Vec::new();
-        let read = io::stdin().lock().read_until(b'\n', &mut line);
-        let line = read.and_then(|_| decode_all(&line[..]));
-        let line = line.map_err(|error| CliError::failed(io_error_message(&error)))?;
-        return Ok(line.trim_ascii_end().to_vec());
+        return Ok(read_line()?.unwrap_or_default());
     }
     let failed = |error: ReadlineError| match error {
         ReadlineError::Eof | ReadlineError::Interrupted => CliError::silent(1),
