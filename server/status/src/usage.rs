@@ -81,9 +81,19 @@ impl UsageReply {
         self.sort();
     }
 
-    /// Puts the lists into their order.
+    /// Puts the most read key first, and the prefix with the most misses that no longer prefix explains.
     pub fn sort(&mut self) {
-        self.prefixes.sort_by_key(|row| Reverse((row.misses, row.bytes)));
+        self.prefixes.sort_by(|a, b| a.prefix.cmp(&b.prefix));
+        let mut rows: Vec<(u64, PrefixRow)> = Vec::new();
+        for row in std::mem::take(&mut self.prefixes) {
+            if let Some((own, _)) = rows.iter_mut().rfind(|it| row.prefix.starts_with(&it.1.prefix))
+            {
+                *own = own.saturating_sub(row.misses);
+            }
+            rows.push((row.misses, row));
+        }
+        rows.sort_by_key(|(own, row)| Reverse((*own, row.bytes)));
+        self.prefixes = rows.into_iter().map(|(_, row)| row).collect();
         self.hottest.sort_by_key(|key| Reverse(key.reads));
     }
 }

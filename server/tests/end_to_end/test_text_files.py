@@ -94,7 +94,8 @@ def test_password_secret_and_certificates(variant, file, pem, processes, binary,
 
 @pytest.mark.parametrize("variant", ["crlf", "utf8-bom", "utf16-le", "utf16-be"])
 def test_commands_follow_a_password_in_the_input(variant, start_node, binary):
-    node = start_node("--requirepass", PASSWORD)
+    node = start_node()
+    redis.Redis(port=node.port).config_set("requirepass", PASSWORD)
     for options in ([], ["--pipe"]):
         text = SAVED_AS[variant](f"{PASSWORD}\n" + "incr counter\n" * 100)
         subprocess.run([binary, "cli", "-p", str(node.port), "--askpass", *options], input=text, check=True, timeout=60)
@@ -123,7 +124,7 @@ def test_space_after_a_password_is_named(file, processes, binary, monkeypatch):
     ("flag", "content", "causes"),
     [
         ("--include", b"evict-protect-keys a:* # balances\n", ["a comment needs a line of its own"]),
-        ("--include", b"port 1\n\xef\xbb\xbftimeout 1\n", [":2", "byte-order mark"]),
+        ("--include", b"port 1\n\xef\xbb\xbftimeout 1\n", ["line 2", "byte-order mark"]),
         ("--include", b"maxclient 1\nport 1\ntimeoutt 1\n", ["`maxclients`", "`timeout`"]),
         ("--aclfile", b"user app on # the application\n", [":1", "a comment needs a line of its own"]),
     ],
