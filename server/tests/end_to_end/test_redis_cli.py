@@ -60,7 +60,7 @@ COMMAND_LINES = [
     "-X tag ping < x", "--quoted-input set 'x' '\"a\\x00b\"'", "--quoted-input get '\"a'", "--quoted-input get '\"text\"'",
     "--scan", "--scan --pattern t*", "--scan --no-raw --pattern b*", "--scan --quoted-pattern '\"\\x00*\"'", "--scan --quoted-pattern '\"'",
     "--scan --csv --pattern text", "--bigkeys", "--bigkeys --pattern text", "--bigkeys -i 0.001", "--memkeys --pattern none",
-    "--hotkeys", "--eval SCRIPT text number , 1 2", "--eval SCRIPT", "--eval SCRIPT ,", "--eval SCRIPT , a , b", "--eval /no/such x",
+    "--eval SCRIPT text number , 1 2", "--eval SCRIPT", "--eval SCRIPT ,", "--eval SCRIPT , a , b", "--eval /no/such x",
     "--pipe < *1\r\n$4\r\nPING\r\n", "--pipe < PING\r\nNOSUCH\r\nSET a b\r\n", "--pipe <", "--pipe < SET a",
     "--pipe-timeout 5 --pipe < PING\n",
     "-a wrong ping", "-a wrong --no-auth-warning ping", "--pass wrong ping", "--user me ping", "--user me -a wrong ping",
@@ -247,6 +247,14 @@ def test_command_line_behaves_like_redis_cli(tools, port, home, line):
 def test_intended_difference_from_redis_cli(tools, port, home, line):
     original, actual = run_with_both(tools, port, home, line)
     assert actual != original, f"expected a difference: {DIFFERENCES[line]}"
+
+
+def test_hotkeys_without_lfu_differs_only_on_a_node(tools, port, home, request):
+    original, actual = run_with_both(tools, port, home, "--hotkeys")
+    if request.node.callspec.params["port"] == "steadfast":
+        assert "LFU" in str(original) and "Counted the reads" in str(actual)
+    else:
+        assert actual == original
 
 
 @pytest.mark.parametrize("session", SESSIONS)
