@@ -25,9 +25,10 @@ const TYPES: [(&str, &str); 5] = [
 ];
 
 /// Exceptions to [`TYPES`]: a type, its placeholders, and the prefixes of the command names.
-const EXCEPTIONS: [(&str, &str, &str); 9] = [
+const EXCEPTIONS: [(&str, &str, &str); 10] = [
     ("double", "increment weight", "FT. HINCRBYFLOAT INCRBYFLOAT"),
     ("integer", "number", "ONCE"),
+    ("integer", "rate", "HOTKEYS"),
     ("integer", "timeout", "CLIENT|PAUSE FT. WAIT"),
     ("integer", "value", "BITFIELD SETBIT"),
     ("string", "index", "FT."),

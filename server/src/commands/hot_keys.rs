@@ -25,7 +25,7 @@ const GET: CommandSpec<LocalHandler> = CommandSpec {
     name: "HOTKEYS|GET",
     arity: Arity::Exactly(2),
     keys: Keys::None,
-    flags: flags!(ADMIN | NO_MULTI),
+    flags: flags!(ADMIN | NO_MULTI | NONDETERMINISTIC | REQUEST_SPECIAL | RESPONSE_SPECIAL),
     categories: categories!(),
     handler: Plain(|session, node, _| Ok(get(session, node))),
     summary: "Lists the keys that this node's clients have read most in the last five to ten minutes.",
@@ -33,6 +33,10 @@ const GET: CommandSpec<LocalHandler> = CommandSpec {
     since: "8.6.0",
     complexity: "O(1)",
 };
+
+/// What the subcommands that change the sample have in common.
+const CONTROL: CommandSpec<LocalHandler> =
+    CommandSpec { flags: flags!(ADMIN | NO_MULTI | REQUEST_SPECIAL), ..GET };
 
 pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
     group: CommandGroup::Server,
@@ -43,21 +47,21 @@ pub(super) const FAMILY: CommandFamily<LocalHandler> = CommandFamily {
             name: "HOTKEYS|RESET",
             handler: Plain(start),
             summary: "Forgets the sampled reads and evictions, and the options of HOTKEYS START.",
-            ..GET
+            ..CONTROL
         },
         CommandSpec {
             name: "HOTKEYS|START",
             arity: Arity::AtLeast(2),
             handler: Plain(start),
             summary: "Begins a new sample. METRICS and SAMPLE have no effect, because keys are ranked by their reads.",
-            syntax: "[METRICS count [CPU] [NET]] [COUNT k] [DURATION seconds] [SAMPLE ratio]",
-            ..GET
+            syntax: "[METRICS count [CPU] [NET]] [COUNT count] [DURATION seconds] [SAMPLE rate]",
+            ..CONTROL
         },
         CommandSpec {
             name: "HOTKEYS|STOP",
             handler: Plain(stop),
             summary: "Keeps the current result for HOTKEYS GET, until the next START or RESET.",
-            ..GET
+            ..CONTROL
         },
     ],
 };

@@ -131,7 +131,8 @@ fn docs_have_argument_trees(server: Server) {
 #[ignore = "needs a real Redis"]
 fn argument_trees_match_redis() {
     // Steadfast documents fewer options of these commands, or more details.
-    let expected = ["debug", "failover", "pfdebug", "replconf", "shutdown", "xadd"];
+    let expected =
+        ["debug", "failover", "hotkeys|start", "pfdebug", "replconf", "shutdown", "xadd"];
     let steadfast = Server::Node.run("", |connect| argument_trees(&mut connect()));
     let references = ["STEADFAST_REDIS", "STEADFAST_REDIS_8_8"]
         .map(|variable| argument_trees(&mut Redis::start(variable, &TempDir::new(), &[]).client()));
