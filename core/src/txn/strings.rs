@@ -53,7 +53,7 @@ impl<'a> View<'a> {
     /// Returns the string at `key`.
     ///
     /// # Errors
-    /// The key holds another type (WRONGTYPE), or see [`Self::string_of`].
+    /// The key holds another type (WRONGTYPE) or a damaged frame, or the budget is exceeded.
     #[inline]
     pub fn string(&self, key: &[u8]) -> Result<Option<Text<'a>>> {
         self.value(key).map(|value| self.string_of(key, value)).transpose()

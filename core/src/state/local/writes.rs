@@ -82,7 +82,7 @@ pub enum RecordedWrite {
     /// It has used a key.
     Key(KeyId, KeyWrites),
     /// It would have removed this many old copies of an element. 255 stands for all. See also
-    /// [`ElementId::refilled_with`].
+    /// `ElementId::refilled_with`.
     Removal(KeyId, ElementId, u8),
     /// A load has begun. Only a replay records this and the following variants.
     LoadBegun,
