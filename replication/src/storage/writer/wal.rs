@@ -243,6 +243,10 @@ impl Wal {
         self.digests.last_flushes.as_ref().map_or(&[], |last| &last.flushes)
     }
 
+    pub(super) const fn has_unwritten_flush(&self) -> bool {
+        self.has_unwritten_flush
+    }
+
     pub(super) const fn unsynced(&self) -> &UnsyncedWrites {
         &self.unsynced
     }

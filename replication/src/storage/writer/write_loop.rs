@@ -706,6 +706,11 @@ impl LogWriter {
     ) -> Result<(), StoreError> {
         assert!(compact_to <= meta.index, "compaction keeps the entries after the snapshot");
         self.abandon_save().await?;
+        // A restart from this snapshot will not replay a flush that it covers.
+        if self.store.wal().has_unwritten_flush() && !self.no_space && self.install.is_none() {
+            self.store.sync().await?;
+            self.seal().await?;
+        }
         self.saves += 1;
         let number = self.saves;
         let created = begin_snapshot(self.store.disk(), self.store.meta().storage_id, &meta);

@@ -122,6 +122,17 @@ pub(crate) fn files_with(dir: &Path, marker: &str) -> Vec<String> {
     files.map(|file| file.file_name().to_string_lossy().into_owned()).collect()
 }
 
+/// The history protects the state before a flush only if the log has a record of that flush.
+#[test]
+fn flush_is_known_after_a_save_and_a_kill_without_a_later_write() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET key old, SAVE, FLUSHALL, SAVE");
+    setup.node.kill_and_restart_with(&[]);
+    wait_for("the flush is listed", || {
+        setup.node.info("history_flushes").filter(|it| !it.is_empty())
+    });
+}
+
 #[test]
 fn flush_is_undone_after_saves_and_a_restart() {
     let mut setup = Setup::new(&[]);
