@@ -121,6 +121,11 @@ pub(super) fn doubt_about_password(
                     return or a byte-order mark. Clients must send that too. If it is a mistake, remove it";
         return Some(note.to_owned());
     }
+    if text.contains(['\r', '\n']) {
+        let note = "the password in the environment or its file has several lines. Clients must send all of \
+                    them. If it is a mistake, keep only the line with the password";
+        return Some(note.to_owned());
+    }
     let empty = PASSWORD_VARIABLES.into_iter().find(|name| environment(name).is_some());
     empty.filter(|_| text.is_empty()).map(|name| {
         format!("{name} is empty, so it sets no password. In an env file, put a password with `$` in single quotes")

@@ -34,6 +34,9 @@ pub(super) fn parse_lines(path: &str, text: &str) -> Result<Vec<ConfigLine>, Con
     for (number, line) in text.lines().enumerate() {
         let location = format!("line {} of {path}", number + 1);
         let line = line.trim();
+        if line.starts_with('#') && line.contains('\r') {
+            return Err(ConfigError::Syntax { location, reason: LONE_CARRIAGE_RETURN });
+        }
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -54,6 +57,9 @@ pub(super) fn parse_lines(path: &str, text: &str) -> Result<Vec<ConfigLine>, Con
     Ok(parsed)
 }
 
+/// Such a comment would hide all settings behind it.
+pub(super) const LONE_CARRIAGE_RETURN: &str =
+    "a comment ends with only a carriage return. Save the file with LF or CRLF line ends";
 const TRAILING_COMMENT: &str =
     "a comment needs a line of its own. If the `#` begins a value, put that value in quotes";
 

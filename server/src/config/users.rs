@@ -200,6 +200,10 @@ pub(crate) fn read(path: &Path, all_channels: bool) -> Result<(Users, bool), Acl
         let args: Vec<&[u8]> =
             line.split(u8::is_ascii_whitespace).filter(|arg| !arg.is_empty()).collect();
         let (name, rules) = match args.as_slice() {
+            [[b'#', ..], ..] if line.trim_ascii().contains(&b'\r') => {
+                errors.push(format!("{at}: {}. ", super::file::LONE_CARRIAGE_RETURN));
+                continue;
+            }
             [] | [[b'#', ..], ..] => continue,
             [_, _, rules @ ..] if rules.contains(&&b"#"[..]) => {
                 errors.push(format!("{at}: a comment needs a line of its own. "));

@@ -115,9 +115,10 @@ def test_password_of_a_user_need_not_be_utf8(file, start_node):
     assert redis.Redis(port=node.port, username="app", password=b"gr\xf6\xdfe").ping()
 
 
-def test_space_after_a_password_is_named(file, processes, binary, monkeypatch):
-    monkeypatch.setenv("REDIS_PASSWORD_FILE", str(file("password", b"word \n")))
-    wait_for_output(Node(processes, binary).start().process, "ends with a space")
+@pytest.mark.parametrize(("content", "cause"), [(b"word \n", "ends with a space"), (b"word\nnote\n", "several lines")])
+def test_surplus_after_a_password_is_named(content, cause, file, processes, binary, monkeypatch):
+    monkeypatch.setenv("REDIS_PASSWORD_FILE", str(file("password", content)))
+    wait_for_output(Node(processes, binary).start().process, cause)
 
 
 @pytest.mark.parametrize(
@@ -126,6 +127,8 @@ def test_space_after_a_password_is_named(file, processes, binary, monkeypatch):
         ("--include", b"evict-protect-keys a:* # balances\n", ["a comment needs a line of its own"]),
         ("--include", b"port 1\n\xef\xbb\xbftimeout 1\n", ["line 2", "byte-order mark"]),
         ("--include", b"maxclient 1\nport 1\ntimeoutt 1\n", ["`maxclients`", "`timeout`"]),
+        ("--include", b"# ours\rrequirepass word\r", ["line 1", "carriage return"]),
+        ("--aclfile", b"# ours\ruser default on >word\r", [":1", "carriage return"]),
         ("--aclfile", b"user app on # the application\n", [":1", "a comment needs a line of its own"]),
     ],
 )
