@@ -157,7 +157,8 @@ def _run(request: pytest.FixtureRequest, directories: pytest.TempPathFactory, no
         for node in range(1, nodes + 1):
             shutil.rmtree(cluster.directory / f"node{node}", ignore_errors=True)
     if pending:
-        pytest.fail("no write has followed drop_reply(), so the test has not seen that fault", pytrace=False)
+        hint = "Its argument must be a whole argument of the write, as the client sends it: redis-py's incr() sends INCRBY"
+        pytest.fail(f"no write has followed and matched drop_reply(), so the test has not seen that fault. {hint}", pytrace=False)
 
 
 @pytest.fixture

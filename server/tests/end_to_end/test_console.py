@@ -286,7 +286,7 @@ def test_hostile_names_and_values_are_shown_as_text(page, console):
     for path, link in visits:
         page.goto(console.url + path)
         if link:
-            page.get_by_role("link", name=link).click()
+            page.get_by_role("region", name="Keys", exact=True).get_by_role("link", name=link).click()
             expect(page.get_by_role("region", name="Value")).to_contain_text(SCRIPT)
         expect(page.locator("#content")).to_contain_text(SCRIPT)
         assert page.locator("main img, main script").count() == 0 and page.evaluate("window.injected") is None
@@ -574,8 +574,8 @@ def test_a_node_shows_a_transfer_the_leaders_death_and_the_loss_of_the_quorum(pa
     redis.Redis(port=watched.port).set("a-key", 1)
     redis.Redis(port=first.port).execute_command("ACL SETUSER watcher on >pw +@all -raft|transfer")
     log_in(page, first.url, "watcher", "pw")
-    follow(page, f"Make leader: node {second_id}", "button")
-    expect(page.get_by_role("alert")).to_contain_text("NOPERM")
+    expect(page.locator(f"#node-{second_id}")).to_be_visible()
+    expect(page.get_by_role("button", name="Make leader")).to_have_count(0)
     page.goto("about:blank")
     page.context.clear_cookies()
     open_console(page, first.url)
@@ -701,7 +701,7 @@ def test_the_tree_counts_every_key_and_filters_by_type(page, console):
     client.hset("settings", "a", 1)
     open_console(page, f"{console.url}/keys")
     expect(page.locator("#total")).to_contain_text("35,002 keys")
-    expect(page.get_by_role("rowheader")).to_have_text(["cache:…", "user:…", "Keys at this level", "settings"])
+    expect(page.get_by_role("region", name="Keys", exact=True).get_by_role("rowheader")).to_have_text(["cache:…", "user:…", "Keys at this level", "settings"])
     expect(cells(page, "cache:…").first).to_have_text("30,001")
     follow(page, "cache:…")
     follow(page, "cache:1:…")
@@ -1040,6 +1040,15 @@ def test_a_name_with_pattern_characters_finds_its_key(page, console, name):
         expect(page.get_by_role("rowheader")).to_have_text([name])
 
 
+def test_a_search_by_name_lists_only_a_lock_as_a_lock(page, console):
+    console.client.set("lock[1]", "holder", nx=True, ex=600)
+    console.client.set("plain[1]", "value", ex=600)
+    open_console(page, f"{console.url}/locks?pattern=lock[1]")
+    expect(page.get_by_role("rowheader")).to_have_text(["lock[1]"])
+    page.goto(f"{console.url}/locks?pattern=plain[1]")
+    expect(page.get_by_role("rowheader")).to_have_count(0)
+
+
 def test_a_bad_address_gets_a_page_and_a_login_leads_only_to_own_pages(page, admin):
     assert page.goto(f"{admin.url}/keys?db=x").status == 400
     expect(page.get_by_role("heading")).to_have_text("Invalid request")
@@ -1060,7 +1069,8 @@ def test_the_keys_page_shows_misses_by_prefix_and_the_hottest_keys(page, console
 def test_a_link_a_login_and_an_edit_work_over_https_and_behind_a_proxy(browser, start_console, tmp_path, route):
     authority = Authority(tmp_path, "console")
     tls = ["--tls-port", free_port(), "--tls-cert-file", authority.server.certificate, "--tls-key-file", authority.server.key]
-    node = start_console("--requirepass", "pw", "--console", "yes", "--console-hosts", "cache.example", *tls, "--tls-auth-clients", "no")
+    node = start_console("--console", "yes", "--console-hosts", "cache.example", *tls, "--tls-auth-clients", "no")
+    node.client.config_set("requirepass", "pw")
 
     class Forward(BaseHTTPRequestHandler):
         def forward(self):

@@ -252,7 +252,7 @@ def test_intended_difference_from_redis_cli(tools, port, home, line):
 def test_hotkeys_without_lfu_differs_only_on_a_node(tools, port, home, request):
     original, actual = run_with_both(tools, port, home, "--hotkeys")
     if request.node.callspec.params["port"] == "steadfast":
-        assert "LFU" in str(original) and "Counted the reads" in str(actual)
+        assert "LFU" in str(original) and "Sampled the reads" in str(actual)
     else:
         assert actual == original
 

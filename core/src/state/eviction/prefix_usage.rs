@@ -11,7 +11,7 @@ use super::report::{SHARING_DIVISOR, SHARING_KEYS_MIN};
 use crate::base::rng::Rng;
 use crate::keyspace::Keyspace;
 use crate::keyspace::classes::{ClassUsage, Strata};
-use crate::state::local::key_activity::{KeyActivity, KeyEvent, NAME_BYTES_MAX};
+use crate::state::local::key_activity::{KeyActivity, KeyEvent, NAME_BYTES_MAX, SAMPLES_MIN};
 
 /// Up to this many stored keys are all examined.
 const SAMPLE_KEYS: u64 = 8192;
@@ -120,7 +120,11 @@ impl<'a> Search<'a> {
             && child.amounts[MISSES] >= parent.amounts[MISSES] / divisor;
         keys >= self.keys_min
             && if parent.prefix.is_empty() {
-                is_large || samples.len() > 1
+                let kinds = [0, EVENTS, MISSES, EVENTS + KeyEvent::Eviction as usize];
+                let is_exact = kinds.into_iter().all(|at| child.amounts[at] == seen(at) as u64);
+                is_large
+                    || is_exact && samples.len() > 1
+                    || kinds.into_iter().any(|at| seen(at) >= SAMPLES_MIN)
             } else {
                 is_large && keys >= SHARING_KEYS_MIN || misses_often
             }

@@ -13,6 +13,8 @@ const EVENTS_MAX: usize = 1024;
 const NAMES_BYTES_MAX: usize = 64 << 10;
 /// A longer name is kept as an empty one, because a part of it could not be checked against ACL rules.
 pub(crate) const NAME_BYTES_MAX: usize = 1024;
+/// Fewer samples of a key or a prefix may be chance, unless each stands only for itself.
+pub(crate) const SAMPLES_MIN: usize = 5;
 
 /// What has happened to a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -118,14 +120,13 @@ impl KeyActivity {
 
     /// Returns the database, the name and the estimated lookups of the most read keys, in descending order.
     pub fn hottest(&self) -> Vec<(u16, &[u8], u64)> {
-        let mut keys = BTreeMap::<_, (u64, u32)>::new();
+        let mut keys = BTreeMap::<_, (u64, usize)>::new();
         for event in self.events().filter(|it| it.kind != KeyEvent::Eviction && !it.name.is_empty())
         {
             let (lookups, samples) = keys.entry((event.db, event.name)).or_default();
             (*lookups, *samples) = (*lookups + event.weight, *samples + 1);
         }
-        // A single sample says nothing about its key, unless it stands only for itself.
-        keys.retain(|_, (lookups, samples)| *samples > 1 || *lookups == 1);
+        keys.retain(|_, (lookups, samples)| *samples >= SAMPLES_MIN || *lookups == *samples as u64);
         let mut keys: Vec<_> =
             keys.into_iter().map(|((db, name), (lookups, _))| (db, name, lookups)).collect();
         keys.sort_unstable_by_key(|&(db, name, lookups)| (Reverse(lookups), db, name));
@@ -220,6 +221,16 @@ mod tests {
             panic!("{:?}", activity.hottest())
         };
         assert!((900_000..1_100_000).contains(&lookups), "{lookups}");
+    }
+
+    #[test]
+    fn evenly_read_keys_are_not_hot() {
+        let (sampler, mut rng) = (ActivitySampler::default(), crate::base::rng::Rng::seeded(1));
+        sampler.restart();
+        for number in 1..=30_000 {
+            sampler.offer(KeyEvent::Hit, number, 0, format!("{}", rng.below(10_000)).as_bytes());
+        }
+        assert!(sampler.activity().hottest().is_empty());
     }
 
     #[test]

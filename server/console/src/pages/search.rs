@@ -78,10 +78,7 @@ impl Search {
         let pattern = unescape_pattern(if self.is_filtered() { &self.pattern } else { "*" });
         let until = Instant::now() + PAGE_TIME;
         let mut found = Found { keys: Vec::new(), next: self.cursor, examined: 0 };
-        let literal = match scan {
-            Scan::AllKeys => self.literal_keys(node).await,
-            Scan::LocksAndQueues => Vec::new(), // only the scan knows whether a string is a lock
-        };
+        let literal = self.literal_keys(node, scan).await;
         loop {
             // Examine as many keys as should fill the page at the rate of matches so far.
             let (matches, began) = (found.keys.len() as u64, Instant::now());
@@ -123,7 +120,7 @@ impl Search {
     }
 
     /// Returns the keys whose name is the text of the pattern, such as `queue[1]`, which it does not match.
-    async fn literal_keys(&self, node: &mut NodeConnection) -> Vec<Value> {
+    async fn literal_keys(&self, node: &mut NodeConnection, scan: Scan) -> Vec<Value> {
         let (mut names, mut keys) =
             (vec![self.pattern.clone().into_bytes(), unescape(&self.pattern)], Vec::new());
         names.dedup();
@@ -131,9 +128,20 @@ impl Search {
         names.retain(|name| name.iter().any(|byte| b"[\\".contains(byte)));
         for name in names {
             let command: &[&[u8]] = &[b"TYPE", &name];
-            if node.allows(command).await.unwrap_or(false)
-                && node.call(command).await.is_ok_and(|it| it.bytes() != b"none")
-            {
+            if !node.allows(command).await.unwrap_or(false) {
+                continue;
+            }
+            let Ok(kind) = node.call(command).await else { continue };
+            let is_listed = match kind.bytes() {
+                b"none" => false,
+                _ if matches!(scan, Scan::AllKeys) => true,
+                b"string" => {
+                    let details = node.call(&[b"INSPECT", b"KEY", &name]).await;
+                    details.is_ok_and(|it| it.field("token").number().is_some())
+                }
+                kind => kind == b"list" || kind == b"stream",
+            };
+            if is_listed {
                 keys.push(Value::Text(name.clone(), name.len()));
             }
         }

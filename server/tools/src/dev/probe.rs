@@ -29,7 +29,9 @@ fn fetch(node: NodeAddresses, path: &str) -> Option<String> {
 
 /// Returns whether the node answers a read, which needs a leader and a majority.
 pub(super) fn is_serving(node: NodeAddresses) -> bool {
-    match connect(node.client).and_then(|mut node| node.call(&["DBSIZE"])) {
+    // A node can answer a read that has waited for a leader, and count as unavailable a little longer.
+    let read = |mut node: Connection| node.call(&["DBSIZE"]).and_then(|_| node.call(&["PING"]));
+    match connect(node.client).and_then(read) {
         // Readiness can follow a second later.
         Ok(Frame::Error(_)) => fetch(node, "/readyz").is_some(),
         reply => reply.is_ok(),

@@ -4,8 +4,7 @@
 use std::fmt::Display;
 use std::thread::sleep;
 
-use steadfast_console::unescape;
-use steadfast_core::base::error::ReplyError;
+use steadfast_console::{Info, unescape};
 use steadfast_core::base::glob;
 use steadfast_core::base::quoting::quoted;
 use steadfast_server::resp::Frame;
@@ -275,7 +274,7 @@ fn print_most_read(session: &mut Session) -> Result<bool, CliError> {
         .map(|(reads, name)| hot_key_line(reads, &String::from_utf8_lossy(&quoted(&name))));
     let (seconds, lines) = (usage.milliseconds.div_ceil(1000), lines.collect::<String>());
     write_stdout(format!(
-        "\n-------- summary -------\n\nCounted the reads on this node in the last {seconds} s. \
+        "\n-------- summary -------\n\nSampled the reads on this node in the last {seconds} s. \
          Only its {} most read keys are known, across all databases.\n{lines}",
         usage.hottest.len()
     ))?;
@@ -289,6 +288,12 @@ fn hot_key_line(counter: impl Display, key: &str) -> String {
 /// Finds the most frequently used keys according to the server's LFU counters, or else its sample of reads.
 pub(super) fn hottest(session: &mut Session) -> Result<(), CliError> {
     let total = print_header(session, "hot")?;
+    // A scan would add its own reads to the sample.
+    let memory = Info::parse(&session.call(&["INFO", "memory"])?.lossy_text());
+    let has_no_counters = memory.get("maxmemory_policy").is_some_and(|it| !it.ends_with("lfu"));
+    if has_no_counters && print_most_read(session)? {
+        return Ok(());
+    }
     let mut scanner = KeyScanner::new();
     // Sorted by ascending frequency.
     let mut hottest: Vec<(i64, String)> = Vec::new();
@@ -305,11 +310,6 @@ pub(super) fn hottest(session: &mut Session) -> Result<(), CliError> {
             let frequency = match reply {
                 Frame::Int(counter) => counter,
                 Frame::Error(text) if !text.starts_with(b"ERR no such key") => {
-                    if ReplyError::new(text.clone()) == ReplyError::FREQUENCY_NOT_TRACKED
-                        && print_most_read(session)?
-                    {
-                        return Ok(());
-                    }
                     return Err(CliError::failed(format!(
                         "Error: {}",
                         String::from_utf8_lossy(&text)
