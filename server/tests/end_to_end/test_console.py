@@ -701,7 +701,8 @@ def test_the_tree_counts_every_key_and_filters_by_type(page, console):
     client.hset("settings", "a", 1)
     open_console(page, f"{console.url}/keys")
     expect(page.locator("#total")).to_contain_text("35,002 keys")
-    expect(page.get_by_role("region", name="Keys", exact=True).get_by_role("rowheader")).to_have_text(["cache:…", "user:…", "Keys at this level", "settings"])
+    tree = page.get_by_role("rowheader").filter(has_not_text=re.compile(r"\*$|^All keys$"))  # without the report by prefix
+    expect(tree).to_have_text(["cache:…", "user:…", "Keys at this level", "settings"])
     expect(cells(page, "cache:…").first).to_have_text("30,001")
     follow(page, "cache:…")
     follow(page, "cache:1:…")
