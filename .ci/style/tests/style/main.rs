@@ -183,7 +183,7 @@ fn the_manual_stays_short() {
     let first_pages = ["README.md", "docs/getting-started.md", "docs/runbook.md"];
     let first: usize = first_pages.iter().map(|it| handwritten_words(&root().join(it))).sum();
     println!("handwritten words: {all} in the manual, {first} on the first pages");
-    assert!(all <= 85_000 && first <= 4_000);
+    assert!(all <= 62_000 && first <= 4_000);
 }
 
 #[test]
