@@ -69,6 +69,7 @@ impl Node {
         };
         let first = encode_bootstrap(1, [2, 3], &[], &[]);
         node.apply(&[first, encode_register(1, 1, "")]);
+        node.machine.restart_key_activity(); // as a server does
         node
     }
 
