@@ -351,7 +351,8 @@ def test_only_a_form_from_the_console_begins_a_session(console):
     console.client.set("private-key", "private-value", nx=True, ex=600)
     for path in [*PAGES, "/key?name=private-key", "/session", "/login?user=default&password=x"]:
         response = request(port, path, headers={"Origin": console.url, "Sec-Fetch-Site": "same-origin"})
-        assert "private" not in response.text and 'id="content"' not in response.text and not response.getheader("Set-Cookie"), path
+        text = response.text.replace(urlencode({"next": path}), "")  # a login leads back to the address of the request
+        assert "private" not in text and 'id="content"' not in text and not response.getheader("Set-Cookie"), path
     assert "Healthy" in request(port, "/").text
     for headers in ({}, {"Origin": "null"}, {"Origin": "http://evil.example"}):
         assert request(port, "/session", {"": ""}, headers).status == 403
