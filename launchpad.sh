@@ -6,10 +6,11 @@ export COMPOSE_PROJECT_NAME=ai-launchpad
 export COMPOSE_FILE=docker-compose.redis.yml:docker-compose.cluster.yml # a running service may have been disabled since
 
 # Prints services.config without comments, quotes and white space. Its settings are ASCII, so dropping these bytes also handles
-# byte-order marks and UTF-16.
+# byte-order marks and UTF-16. A line ends with LF, CRLF or CR.
 plain_config() {
   LC_ALL=C tr -d '\000\376\377\357\273\277' <services.config |
-    LC_ALL=C sed 's/#.*//; s/^[[:space:]]*export[[:space:]]//' | LC_ALL=C tr -d "\"' \t\r"
+    LC_ALL=C sed "s/$(printf '\r')\$//" | LC_ALL=C tr '\r' '\n' |
+    LC_ALL=C sed 's/#.*//; s/^[[:space:]]*export[[:space:]]//' | LC_ALL=C tr -d "\"' \t"
 }
 
 # Sets image and enabled.

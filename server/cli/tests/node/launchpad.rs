@@ -64,6 +64,7 @@ fn services_config_is_parsed_leniently() {
         ("  ENABLE_REDIS='yes'\n", one),
         ("ENABLE_REDIS=Cluster\n", three),
         ("\u{feff}enable_redis=true", one),
+        ("# ours\rENABLE_REDIS=true\r", one),
         ("export\tENABLE_REDIS=true\t# größer\n", one),
         ("ENABLE_REDDIS=true\n", "ignoring line 1"),
         ("ENABLE_REDIS=false\n", "enables no service"),
