@@ -8,6 +8,7 @@ pub(crate) mod messages;
 mod preallocate;
 pub(crate) mod receive;
 mod scrub;
+mod seal_policy;
 mod snapshots;
 pub(crate) mod store;
 mod sync_policy;

@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::messages::{LogEvent, LogRequest};
 use super::receive::{IncomingSnapshot, ReceiveJob, ReceiveOutcome, ReceiveResult};
 use super::scrub::ScrubTarget;
+use super::seal_policy::SealPolicy;
 use super::store::LogStore;
 use super::syncer::SyncerTask;
 use super::wal::AppendError;
@@ -40,9 +41,6 @@ use crate::storage::read::file::OpenFile;
 use crate::storage::read::span::SpanReader;
 use crate::types::{EntryKind, EntryRange, HardState, LogEntry, SnapshotMeta, WriteOrder};
 
-/// How long the log may be idle before a seal is written. The seal lets recovery distinguish damage
-/// to the last data record from a torn write.
-const SEAL_AFTER: Duration = Duration::from_millis(200);
 /// The pause between retries on a full disk.
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum size of the groups that are synced and reported together.
@@ -114,6 +112,7 @@ struct LogWriter {
     /// The last group that is sealed or does not need a seal. A change to the commit index requires
     /// a new seal.
     sealed: u64,
+    seal_policy: SealPolicy,
     last_write: Instant,
     last_space_check: Instant,
     /// When the next scrub pass starts; `None` while one is running.
@@ -140,6 +139,7 @@ pub fn write_loop(
         let now = Instant::now();
         let mut writer = LogWriter {
             sealed: store.wal().group(),
+            seal_policy: SealPolicy::default(),
             obsolete: ObsoleteFiles::new(store.disk()),
             accepted: WriteOrder::new(store.wal().last_index(), store.wal().hard_state()),
             store,
@@ -231,7 +231,7 @@ impl LogWriter {
         } else if self.store.wal().needs_spare() {
             Some(self.last_write)
         } else if self.needs_seal() {
-            Some(self.last_write + SEAL_AFTER)
+            Some(self.last_write + self.seal_policy.delay())
         } else {
             None
         };
@@ -533,7 +533,7 @@ impl LogWriter {
         if self.no_space || self.store.wal().needs_spare() {
             return self.begin_spare().await;
         }
-        if self.needs_seal() && self.last_write + SEAL_AFTER <= Instant::now() {
+        if self.needs_seal() && self.last_write + self.seal_policy.delay() <= Instant::now() {
             self.seal().await?;
         }
         Ok(())
@@ -628,6 +628,7 @@ impl LogWriter {
         if self.handle_append_result(written).await? {
             self.store.sync().await?;
             self.sealed = self.store.wal().group();
+            self.seal_policy.record_seal(Instant::now());
             self.store.wal_mut().write_end()?;
         }
         Ok(())
