@@ -100,6 +100,11 @@ fn all_die(builder: &mut PlanBuilder) {
         let after_requests = poison.after_requests + builder.rng.between(1, 4);
         builder.add(Trigger::At(START_MS), 0, Fault::Poison(Poison { after_requests, ..poison }));
         builder.header.heal_ms += FATAL_MS;
+    } else {
+        // A node that serves again restarts while its log still has the cancelled request.
+        builder.header.snapshot_log_bytes = 1 << 20;
+        let node = Target::Node(builder.random_node());
+        builder.add(Trigger::At(START_MS + FATAL_MS), 100, Fault::Kill { node });
     }
     add_delays(builder);
 }
