@@ -209,6 +209,12 @@ impl Replicated {
         current_load(self).map(|load| load.phase).or_else(earlier)
     }
 
+    /// Returns whether data may be missing because of an interrupted load, even if another one is running.
+    pub fn has_interrupted_load(&self) -> bool {
+        self.load_phase() == Some(LoadPhase::Interrupted)
+            || NameRow::Interrupted.get(self).is_some()
+    }
+
     /// Returns whether a search index has yet to add some of the existing keys.
     pub fn has_unfinished_index(&self) -> bool {
         self.indexes.unfinished().next().is_some()

@@ -9,7 +9,6 @@ use steadfast_core::base::canary::{Canary, is_injected};
 use steadfast_core::base::error::ReplyError;
 use steadfast_core::machine::SET_ASIDE_SUFFIX;
 use steadfast_core::shard::ShardState;
-use steadfast_core::state::load::LoadPhase;
 use steadfast_replication::membership::bootstrap::ExclusionReason;
 use steadfast_replication::types::{StateHealth, UNAVAILABLE_AFTER, Unavailability};
 use steadfast_status::{LoadingCause, LoadingReason, NO_QUORUM, NodeStatus, Problem, Severity};
@@ -257,7 +256,7 @@ fn state_warnings(node: NodeView<'_>) -> Vec<Problem> {
         return found;
     }
     let mut warn = |name, message: &str| found.push(Severity::Warning.problem(name, message));
-    if machine.load_phase() == Some(LoadPhase::Interrupted) {
+    if machine.has_interrupted_load() {
         warn(
             "load-interrupted",
             "a restore or an import was interrupted, so data may be missing. Run it again, or \

@@ -259,7 +259,9 @@ def test_a_redis_that_is_too_full_is_copied_with_its_hot_keys(start_redis, copy,
     for number in range(1, 3000):
         client.restore(f"key:{number}", 0, client.dump("key:0"), idletime=0 if number < 200 else 9999)
     target.config_set("maxmemory", "2mb", "maxmemory-policy", "allkeys-lru", "compression", "no")
-    report = copy(source, status=3)
+    assert "add --evict" in copy(source, status=1)
+    assert target.info("stats")["evicted_keys"] == 0
+    report = copy(source, "--empty-first", "--evict", status=3)
     assert f"left out {3000 - target.dbsize()} keys" in report
     assert target.exists(*(f"key:{number}" for number in range(200))) == 200
 

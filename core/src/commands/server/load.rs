@@ -278,6 +278,7 @@ fn status<'a>(view: &View<'a>, mut args: Args<'_>) -> Result<Reply<'a>> {
         ("evictable", state.candidate_bytes().to_string()),
         ("without-ttl", state.persistent_bytes().to_string()),
         ("level", state.level().to_string()),
+        ("interrupted", flag(state.has_interrupted_load())),
     ];
     let for_undo = for_undo.into_iter().filter(|_| !level_1::records_declared_keys(state.level()));
     let shard = state.shard().into_iter().flat_map(|layout| {

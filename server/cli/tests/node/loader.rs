@@ -250,7 +250,7 @@ fn first_start_evicts_whole_keys_of_a_larger_volume() {
         "64mb",
         "--maxmemory-policy",
         "allkeys-lru",
-        "--evict-protect-keys", // known problem `imported-locks`
+        "--evict-protect-keys", // Redis does not record which keys are locks
         "lock bitmap",
         "--logfile",
         &log.to_string_lossy(),
@@ -261,6 +261,86 @@ fn first_start_evicts_whole_keys_of_a_larger_volume() {
     assert!((0..4000).all(|key| query(&mut client, &format!("HLEN h{key}")) != "1"));
     assert_eq!([site.run("GET lock"), site.run("STRLEN bitmap")], ["me", "9000001"]);
     wait_for_log(&log, &format!("evicted {} keys", 4000 - keys));
+}
+
+/// Writes an append-only file with `first`, 6 MB of cache entries and `last`.
+fn large_append_only_file(dir: &TempDir, first: &[&str], last: &[&str]) -> PathBuf {
+    let (path, mut file, value) = (dir.path().join("appendonly.aof"), Vec::new(), "v".repeat(2000));
+    first.iter().for_each(|line| encode_command(&line.split(' ').collect::<Vec<_>>(), &mut file));
+    for key in 0..3000 {
+        encode_command(&["SET", &format!("k{key}"), &value, "PXAT", "4102444900000"], &mut file);
+    }
+    last.iter().for_each(|line| encode_command(&line.split(' ').collect::<Vec<_>>(), &mut file));
+    fs::write(&path, file).expect("the directory is writable");
+    path
+}
+
+#[test]
+fn import_evicts_only_if_it_may() {
+    let (dir, source, target) = (TempDir::new(), Site::new(&[]), Site::new(&CACHE));
+    source.fill("SET key:#", 3000);
+    let (file, address) =
+        (large_append_only_file(&dir, &[], &[]), format!("127.0.0.1:{}", source.node.port));
+    for (flag, input) in [("", &*file), (" --from", Path::new(&address))] {
+        let text = tool(&target.node, &format!("import --empty-first{flag}"), input, 1);
+        assert!(text.contains("add --evict") && text.contains("incomplete"), "{text}");
+        wait_for("the node reports the interruption", || target.is_marked().then_some(()));
+        let text =
+            tool(&target.node, &format!("import --empty-first --evict{flag}"), input, LEFT_OUT);
+        assert!(text.contains(&format!("left out {} keys", 3000 - target.count("*"))), "{text}");
+    }
+}
+
+#[test]
+fn import_stops_instead_of_deleting_a_queue_that_an_evicted_key_feeds() {
+    let flags = [&CACHE[..], &["--maxmemory-policy", "volatile-ttl"]].concat();
+    let (dir, target) = (TempDir::new(), Site::new(&flags));
+    let first = ["RPUSH new a b", "PEXPIREAT new 4102444800000", "RPUSH running job"];
+    let file = large_append_only_file(&dir, &first, &["LMOVE new running LEFT RIGHT"]);
+    let text = tool(&target.node, "import --evict", &file, 1);
+    assert!(text.contains("from `new in database 0` to `running`"), "{text}");
+
+    target.run("CONFIG SET evict-protect-keys new");
+    tool(&target.node, "import --empty-first --evict", &file, LEFT_OUT);
+    assert_eq!(target.run("LRANGE running 0 -1"), "[job a]");
+}
+
+#[test]
+fn evicted_keys_of_other_clients_are_not_left_out() {
+    let flags = [&CACHE[..], &["--maxmemory-policy", "volatile-ttl"]].concat();
+    let (source, target) = (Site::new(&[]), Site::new(&flags));
+    source.fill("SET key:#", 1000);
+    let bytes = fs::read(source.backup()).expect("the backup exists");
+    let (first, rest) = bytes.split_at(bytes.len() - 100);
+    let mut tool = pipe(&target.node, "restore --evict", "-", first);
+    wait_for("keys have arrived", || (target.count("*") > 0).then_some(()));
+    target.fill("SETEX other:# 999", 3000);
+    tool.stdin.take().expect("the input is a pipe").write_all(rest).expect("the tool is reading");
+    let text = output(tool, 0);
+    assert!(
+        text.contains("restored 1000 keys;") && text.contains("other keys meanwhile"),
+        "{text}"
+    );
+}
+
+#[test]
+fn warning_depends_only_on_the_interrupted_load() {
+    let site = Site::new(&[]);
+    site.run("SET session 1; FLUSHALL; ACL SETUSER operator on nopass ~* +@all -info");
+    let mut other_tool = site.node.client();
+    query(&mut other_tool, "LOAD BEGIN");
+    let refused = spawn(&site.node, "undo --user operator -a any --dir", site.dir.path());
+    wait_for("the undo waits for the other load", || {
+        site.run("INFO errorstats").contains("TRYAGAIN").then_some(())
+    });
+    query(&mut other_tool, "LOAD END");
+    assert!(output(refused, 1).contains("refused INFO"));
+    assert!(site.run("LOAD STATUS").contains("phase none"));
+
+    site.run("LOAD BEGIN NAME 1");
+    wait_for("the load ends with its connection", || site.is_marked().then_some(()));
+    assert_eq!(query(&mut other_tool, "LOAD BEGIN NAME 2"), "OK");
+    assert!(site.is_marked());
 }
 
 #[test]
@@ -804,7 +884,7 @@ fn undo_refuses_a_user_who_may_not_run_info() {
     let site = Site::new(&[]);
     site.run("SET session 1; FLUSHALL; ACL SETUSER default -info");
     assert!(site.undo(1).contains("refused INFO"));
-    let is_interrupted = || site.run("LOAD STATUS").contains("interrupted");
+    let is_interrupted = || site.run("LOAD STATUS").contains("phase interrupted");
     assert_eq!((&*site.run("DBSIZE"), is_interrupted()), ("0", false));
 
     // The refusal does not remove the warning about an earlier load.

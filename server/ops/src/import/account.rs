@@ -18,7 +18,7 @@ use super::report::{ImportStats, LeftOut, describe_key};
 /// Which of the target's keys belong to the source.
 #[derive(Debug, Default)]
 pub(super) enum SourceKeys {
-    /// All of them, because the target was empty.
+    /// All of them, because the target was empty and has no other client.
     #[default]
     All,
     /// All of them, and the commands of the source go on changing them.
@@ -134,9 +134,20 @@ impl Account {
     }
 
     /// Follows the commands of a request. Returns false if any has needed an evicted key.
-    pub(super) fn follow(&mut self, effects: Vec<Effect>) -> bool {
-        let Some(evicted) = self.evicted_keys() else { return true };
-        effects.into_iter().fold(true, |is_intact, effect| evicted.follow(effect) & is_intact)
+    ///
+    /// # Errors
+    /// See [`EvictedKeys::follow`].
+    pub(super) fn follow(&mut self, effects: Vec<Effect>) -> Result<bool, ImportError> {
+        let Some(evicted) = self.evicted_keys() else { return Ok(true) };
+        effects.into_iter().try_fold(true, |is_intact, it| Ok(evicted.follow(it)? & is_intact))
+    }
+
+    /// Returns the name of a key of the source that the target has evicted, if there is one.
+    pub(super) fn first_evicted(&self, stats: &ImportStats) -> Option<String> {
+        match &self.source_keys {
+            SourceKeys::Replayed(evicted) => evicted.first(),
+            _ => stats.first_left_out(LeftOut::Evicted..=LeftOut::Evicted),
+        }
     }
 
     /// Returns the keys that a load with commands has lost so far.

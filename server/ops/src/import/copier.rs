@@ -68,6 +68,9 @@ pub enum WhenFull {
     /// Stop with an error.
     #[default]
     Fail,
+    /// Like `Fail`, and also stop if the target evicts a key of the source. Redis does not record which of
+    /// them are locks.
+    FailOnEviction,
     /// Count the keys that do not fit, and go on.
     SkipKeys,
 }
@@ -92,6 +95,8 @@ pub struct CopyOptions {
     pub skips_definitions: bool,
     /// Whether the target records what clients write meanwhile, so that the load does not revert it.
     pub is_undo: bool,
+    /// Whether the target serves no other client, so that the loaded keys need not be listed.
+    pub is_only_client: bool,
     /// Identifies a load that keeps the target's data. Only a load of the same name, or one without,
     /// completes it after an interruption.
     pub name: Option<u32>,
@@ -110,9 +115,8 @@ pub struct Copier {
     source_shards: SourceShards,
     /// Whether [`Self::hold_slots`] has begun the load.
     holds_slots: bool,
-    /// Whether an earlier load had not ended when this one began. Ending this one can remove the
-    /// target's warning of it.
-    follows_unfinished_load: bool,
+    /// Whether the target warns of an earlier load. Ending this one can remove the warning.
+    follows_interrupted_load: bool,
     packer: KeyPacker,
     compression: LoadCompression,
     /// The commands to run after the last key, each with its database.
@@ -138,7 +142,7 @@ impl Copier {
             filter: None,
             source_shards: SourceShards::default(),
             holds_slots: false,
-            follows_unfinished_load: false,
+            follows_interrupted_load: false,
             packer: KeyPacker::default(),
             compression: LoadCompression::default(),
             deferred: Vec::new(),
@@ -246,10 +250,12 @@ impl Copier {
             if keys > 0 && options.existing == ExistingData::MustBeEmpty {
                 return Err(ImportError::NotEmpty(keys));
             }
-            self.target.account = Account::new(match options.existing {
-                ExistingData::Keep | ExistingData::Replace => SourceKeys::Listed(BTreeMap::new()),
-                _ if options.has_commands => SourceKeys::Replayed(EvictedKeys::default()),
-                _ => SourceKeys::All,
+            self.target.account = Account::new(match options {
+                CopyOptions { has_commands: true, .. } => {
+                    SourceKeys::Replayed(EvictedKeys::default())
+                }
+                CopyOptions { is_only_client: true, .. } => SourceKeys::All,
+                _ => SourceKeys::Listed(BTreeMap::new()),
             });
             self.packer = KeyPacker::new(options.room);
             self.compression = LoadCompression::of(&self.status);
@@ -292,15 +298,11 @@ impl Copier {
     }
 
     /// Ends a load that has written nothing, so that the target does not warn of an interrupted one.
-    /// After an unfinished load, it leaves the load to be interrupted, which restores the warning.
+    /// After an interrupted load, it leaves this one to be interrupted too, which keeps the warning.
     pub async fn cancel(&mut self) {
         let has_begun =
             std::mem::take(&mut self.holds_slots) | std::mem::take(&mut self.stats.has_started);
-        // LOAD END would also end a load that another tool has begun since.
-        if has_begun
-            && !self.follows_unfinished_load
-            && matches!(self.has_lost_load().await, Ok(false))
-        {
+        if has_begun && !self.follows_interrupted_load {
             drop(self.query(&[b"LOAD", b"END"]).await); // the load also ends with the connection
         }
     }
@@ -329,7 +331,7 @@ impl Copier {
         if self.options.existing == ExistingData::Flush {
             self.query_ok(&[b"LOAD", b"FLUSH"]).await?;
             // The keys that were evicted so far were the target's own.
-            self.target.account.follow(vec![Effect::Flush(None)]);
+            self.target.account.follow(vec![Effect::Flush(None)])?;
         }
         Ok(())
     }
@@ -350,7 +352,10 @@ impl Copier {
             attempts += u32::from(matches!(self.status().await?.text("phase"), "running" | "none"));
             wait_for_expiry_times(started).await?;
         }
-        self.follows_unfinished_load = self.status.has_unfinished_load();
+        if self.status.level() > FIRST_LEVEL {
+            self.status().await?; // another load may have ended since the last question
+        }
+        self.follows_interrupted_load = self.status.has_interrupted_load();
         Ok(())
     }
 
@@ -397,12 +402,16 @@ impl Copier {
     }
 
     fn check_memory(&self) -> Result<(), ImportError> {
-        match self.options.when_full {
-            WhenFull::Fail => {
-                self.stats.first_unfitting().map_or(Ok(()), |key| Err(ImportError::Full(key)))
+        let unfitting = || self.stats.first_left_out(LeftOut::NoRoom..=LeftOut::NoFreeMemory);
+        let error = match self.options.when_full {
+            WhenFull::FailOnEviction if self.status.evicts() => {
+                let evicted = || self.target.account.first_evicted(&self.stats);
+                unfitting().or_else(evicted).map(ImportError::WouldEvict)
             }
-            WhenFull::SkipKeys => Ok(()),
-        }
+            WhenFull::Fail | WhenFull::FailOnEviction => unfitting().map(ImportError::Full),
+            WhenFull::SkipKeys => None,
+        };
+        error.map_or(Ok(()), Err)
     }
 
     async fn set_room(&mut self, room: LoadRoom) -> Result<(), ImportError> {
@@ -824,6 +833,7 @@ impl Copier {
             (used_min, polls) = (used.min(used_min), if used < used_min { 0 } else { polls + 1 });
             sleep(RETRY_DELAY).await;
         }
+        self.check_memory()?;
         self.query_ok(&[b"LOAD", b"END"]).await?;
         let started = Instant::now();
         while self.status().await?.text("phase") == "ending" {

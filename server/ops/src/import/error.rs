@@ -99,6 +99,18 @@ pub enum ImportError {
     )]
     Full(String),
     #[error(
+        "the data does not fit into the target node, which has no room for `{0}`. Raise `maxmemory`, or give \
+         the smallest node more memory. To let it evict keys, first name long-held locks in \
+         `evict-protect-keys`, and add --evict"
+    )]
+    WouldEvict(String),
+    #[error(
+        "Redis has added data from `{evicted}` to `{destination}`, but the target had evicted the first key. \
+         Name it in `evict-protect-keys`, or give the target more memory. For an append-only file, you can \
+         run BGREWRITEAOF in Redis instead"
+    )]
+    EvictedInput { evicted: String, destination: String },
+    #[error(
         "shards cannot run the source's command `{0}`, whose keys are not in one slot. Import an RDB \
          file instead"
     )]

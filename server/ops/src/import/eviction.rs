@@ -2,7 +2,9 @@
 //!
 //! A later command can recreate a part of such a key: HSET a hash with one field, and INCR a
 //! counter without its TTL. The key counts as evicted until a command overwrites or deletes it, and
-//! so does every key that a command computes from it. The import deletes these partial keys.
+//! so does every key that a command overwrites with a result of it. The import deletes these partial
+//! keys. It never deletes a key that the target had whole: if elements of an evicted key move into
+//! one, it stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +13,11 @@ use steadfast_core::base::xxh3::xxh3_64;
 use steadfast_core::commands::resolve;
 use steadfast_core::spec::KeyFlags;
 
-use super::report::{KeyList, NAMES_MAX};
+use super::ImportError;
+use super::report::{KeyList, NAMES_MAX, describe_key, display_key};
+
+/// The key's value goes to another name.
+const RENAMED: KeyFlags = KeyFlags::RM.union(KeyFlags::RW);
 
 /// What a command does with keys.
 #[derive(Debug)]
@@ -35,7 +41,12 @@ impl Effect {
             "FLUSHALL" => return Some(Self::Flush(None)),
             "FLUSHDB" => return Some(Self::Flush(Some(db))),
             "SWAPDB" => return Some(Self::Swap(number(1)?, number(2)?)),
-            "MOVE" => keys.push((number(2)?, argv[1].to_vec(), KeyFlags::OW)),
+            "MOVE" => {
+                keys[0].2 = RENAMED;
+                keys.push((number(2)?, argv[1].to_vec(), KeyFlags::OW));
+            }
+            // Redis logs RENAMENX only if the new name was free.
+            "RENAME" | "RENAMENX" => (keys[0].2, keys[1].2) = (RENAMED, KeyFlags::OW),
             "COPY" => keys[1].0 = option(b"DB").and_then(|at| number(at + 1)).unwrap_or(db),
             "SET"
                 if [&b"XX"[..], b"KEEPTTL", b"IFEQ", b"IFDEQ"]
@@ -45,6 +56,12 @@ impl Effect {
                 keys[0].2 = KeyFlags::RW;
             }
             "SET" | "GETSET" => keys[0].2 = KeyFlags::OW,
+            "JSON.MSET" => {
+                let paths = argv.iter().skip(2).step_by(3);
+                let roots =
+                    keys.iter_mut().zip(paths).filter(|(_, it)| matches!(**it, b"$" | b"."));
+                roots.for_each(|(key, _)| key.2 = KeyFlags::OW);
+            }
             _ => {}
         }
         Some(Self::Keys(keys))
@@ -83,6 +100,10 @@ impl EvictedKeys {
         list
     }
 
+    pub(super) fn first(&self) -> Option<String> {
+        self.0.iter().find_map(|(db, it)| Some(describe_key(it.examples.first()?, *db)))
+    }
+
     pub(super) fn partial_count(&self) -> usize {
         self.0.values().map(|database| database.partial.len()).sum()
     }
@@ -94,7 +115,10 @@ impl EvictedKeys {
     }
 
     /// Follows a command that the target has run. Returns false if it has needed an evicted key.
-    pub(super) fn follow(&mut self, effect: Effect) -> bool {
+    ///
+    /// # Errors
+    /// The command has added elements of an evicted key to a key that was whole.
+    pub(super) fn follow(&mut self, effect: Effect) -> Result<bool, ImportError> {
         match effect {
             Effect::Keys(keys) => return self.follow_keys(keys),
             Effect::Flush(flushed) => self.0.retain(|db, _| flushed.is_some_and(|it| it != *db)),
@@ -104,22 +128,34 @@ impl EvictedKeys {
                 self.0.extend(moved.into_iter().flatten());
             }
         }
-        true
+        Ok(true)
     }
 
     fn contains(&self, db: u64, key: &[u8]) -> bool {
         self.0.get(&db).is_some_and(|it| it.hashes.contains(&xxh3_64(key)))
     }
 
-    fn follow_keys(&mut self, keys: Vec<(u64, Vec<u8>, KeyFlags)>) -> bool {
-        let needs_evicted = keys.iter().any(|(db, key, flags)| {
-            !flags.intersects(KeyFlags::OW | KeyFlags::RM) && self.contains(*db, key)
-        });
+    fn follow_keys(&mut self, keys: Vec<(u64, Vec<u8>, KeyFlags)>) -> Result<bool, ImportError> {
+        let (missing, whole): (Vec<_>, Vec<_>) = keys
+            .iter()
+            .filter(|(.., flags)| flags.intersects(KeyFlags::RO | KeyFlags::RW))
+            .partition(|(db, key, _)| self.contains(*db, key));
+        // The source of a move loses the same element, whatever its destination holds.
+        let receives =
+            |flags: KeyFlags| flags.intersects(KeyFlags::OW | KeyFlags::INSERT | KeyFlags::UPDATE);
+        let is_receiver =
+            |db: u64, key: &[u8]| keys.iter().any(|it| it.0 == db && it.1 == key && receives(it.2));
+        if let Some((db, evicted, _)) = missing.first()
+            && let Some((_, key, _)) = whole.iter().find(|(db, key, _)| is_receiver(*db, key))
+        {
+            let (evicted, destination) = (describe_key(evicted, *db), display_key(key));
+            return Err(ImportError::EvictedInput { evicted, destination });
+        }
+        let needs_evicted = !missing.is_empty();
         for (db, key, flags) in keys.into_iter().filter(|(.., flags)| !flags.contains(KeyFlags::RO))
         {
-            // The source of a move loses the same element, whatever its destination holds.
-            let is_intact_source = flags.contains(KeyFlags::DELETE) && !self.contains(db, &key);
-            if needs_evicted && !is_intact_source {
+            let stays_evicted = self.contains(db, &key) && !flags.contains(KeyFlags::RM);
+            if needs_evicted && (receives(flags) || stays_evicted) {
                 self.add(db, &key);
                 self.0.entry(db).or_default().partial.insert(key);
             } else if let Some(database) = self.0.get_mut(&db)
@@ -129,13 +165,40 @@ impl EvictedKeys {
                 database.partial.remove(&key);
             }
         }
-        !needs_evicted
+        Ok(!needs_evicted)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn follow(evicted: &mut EvictedKeys, db: u64, line: &str) -> Result<bool, ImportError> {
+        let argv: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        evicted.follow(Effect::of(db, &argv).expect("the command is valid"))
+    }
+
+    #[test]
+    fn whole_key_is_never_given_up() {
+        for (line, left_out) in [
+            ("LMOVE gone whole LEFT RIGHT", None),
+            ("SMOVE gone whole m", None),
+            ("PFMERGE whole gone", None),
+            ("ZUNIONSTORE whole 2 whole gone", None),
+            ("JSON.MSET whole $.a 1 gone $.a 1", None),
+            ("JSON.MSET whole $.a 1 gone $ 1", Some("")),
+            ("PFCOUNT whole gone", Some("gone")),
+            ("RENAME gone new", Some("new")),
+            ("RENAME gone gone", Some("gone")),
+            ("RENAME whole gone", Some("")),
+        ] {
+            let mut evicted = EvictedKeys::default();
+            evicted.add(0, b"gone");
+            let names = follow(&mut evicted, 0, line).ok().map(|_| evicted.list().names);
+            let names = names.map(|names| names.into_iter().map(|it| it.1).collect::<String>());
+            assert_eq!(names.as_deref(), left_out, "{line}");
+        }
+    }
 
     #[test]
     fn evicted_key_stays_absent_until_it_is_overwritten() {
@@ -154,13 +217,12 @@ mod tests {
             (0, "COPY gone copy DB 2 REPLACE", Some("2:copy")),
             (0, "SWAPDB 2 3", None),
             (2, "INCR copy", None),
-            (3, "MOVE copy 4", Some("3:copy 4:copy")),
+            (3, "MOVE copy 4", Some("4:copy")),
             (3, "FLUSHDB", None),
             (0, "SET gone XX PXAT 5", None),
             (0, "APPEND gone v", None),
         ] {
-            let argv: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-            let is_intact = evicted.follow(Effect::of(db, &argv).expect("the command is valid"));
+            let is_intact = follow(&mut evicted, db, line).expect("no whole key is changed");
             let keys = evicted.take_partial();
             let found = (!is_intact).then(|| {
                 let names = keys.iter().map(|(db, key)| format!("{db}:{}", key.escape_ascii()));

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use steadfast_server::redis_format::{RdbValueKind, ShardSlots};
 
@@ -196,9 +197,9 @@ impl ImportStats {
         }
     }
 
-    /// Returns the name of a key that did not fit, if there is one.
-    pub(super) fn first_unfitting(&self) -> Option<String> {
-        let (_, keys) = self.left_out.range(LeftOut::NoRoom..=LeftOut::NoFreeMemory).next()?;
+    /// Returns the name of a key that was left out for one of these reasons, if there is one.
+    pub(super) fn first_left_out(&self, reasons: RangeInclusive<LeftOut>) -> Option<String> {
+        let (_, keys) = self.left_out.range(reasons).next()?;
         keys.names.first().map(|(db, name)| format!("{name} in database {db}"))
     }
 

@@ -82,9 +82,13 @@ impl TargetStatus {
         self.text("has-had-keys") == "no" && self.text("has-users") == "no"
     }
 
-    /// Returns whether the target's last load is running or was interrupted.
-    pub(super) fn has_unfinished_load(&self) -> bool {
-        matches!(self.text("phase"), "running" | "interrupted")
+    /// Returns whether a load was interrupted. Level 1 forgets that when the next one begins, so there a
+    /// running load counts too.
+    pub(super) fn has_interrupted_load(&self) -> bool {
+        match self.0.get("interrupted") {
+            Some(flag) => flag == "yes",
+            None => matches!(self.text("phase"), "running" | "interrupted"),
+        }
     }
 
     /// Returns whether the target's policy allows eviction.

@@ -248,11 +248,10 @@ impl Target {
                 }
                 ReplyHandling::CheckError(name, effects) => {
                     // A command such as LSET fails if its key was evicted.
-                    let is_intact = self.account.follow(effects);
-                    if let Some(error) = first_error(&reply).filter(|it| is_intact || is_fatal(it))
-                    {
-                        result = handle_error(&name, error, stats);
-                    }
+                    result = self.account.follow(effects).and_then(|is_intact| {
+                        let error = first_error(&reply).filter(|it| is_intact || is_fatal(it));
+                        error.map_or(Ok(()), |error| handle_error(&name, error, stats))
+                    });
                 }
             }
         }

@@ -409,7 +409,7 @@ async fn run_import(
     if stats.left_out_count() > 0 {
         tracing::warn!(
             "the Redis files hold more data than this node can, so the import evicted {} keys \
-             under `maxmemory-policy`, some of which may have expired. The files still have them. \
+             under `maxmemory-policy`, some of which may since have expired or been emptied. The files still have them. \
              The node now holds {} keys",
             stats.left_out_count(),
             stats.keys
@@ -456,6 +456,7 @@ async fn copy_files(
         existing: ExistingData::Flush,
         room: LoadRoom::UNLIMITED, // as in Redis, `maxmemory` does not keep a node from starting
         has_commands: files.has_commands(),
+        is_only_client: true,
         users: restores_users.then(|| BackupUsers::new("")),
         ..CopyOptions::default()
     };

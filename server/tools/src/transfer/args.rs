@@ -46,8 +46,8 @@ pub(crate) struct ImportArgs {
     /// Keep the existing data. Imported keys overwrite keys of the same name. Only for RDB files.
     #[arg(long, conflicts_with_all = ["empty_first", "from"])]
     pub(crate) keep: bool,
-    /// Load a file even if it does not fit, and let the target evict keys under its policy. A copy
-    /// with --from always does that.
+    /// Load the data even if it does not fit, and let the target evict keys under its policy. First
+    /// name long-held locks in `evict-protect-keys`, because Redis does not mark them.
     #[arg(long)]
     pub(crate) evict: bool,
     /// Skip unsupported data, such as module values, instead of failing. Unsupported

@@ -298,9 +298,11 @@ async fn load(
     if has_shards && options.has_commands {
         check_commands(inputs[0].files.clone()).await.map_err(unchanged)?;
     }
-    if checks.may_evict && !options.has_commands {
-        options.when_full = WhenFull::SkipKeys;
-    }
+    options.when_full = match (checks.may_evict, options.has_commands) {
+        (true, false) => WhenFull::SkipKeys,
+        (false, true) => WhenFull::FailOnEviction, // the plan cannot know what commands need
+        _ => WhenFull::Fail,
+    };
     options.room = match plans[0] {
         _ if checks.may_evict => LoadRoom::Evict,
         Some(_) => LoadRoom::UNLIMITED, // the size is checked below

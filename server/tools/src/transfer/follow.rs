@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use steadfast_core::state::load::LoadRoom;
 use steadfast_ops::import::ImportError;
-use steadfast_ops::import::copier::CopyOptions;
+use steadfast_ops::import::copier::{CopyOptions, WhenFull};
 use steadfast_ops::import::feed::ImportStep;
 use steadfast_ops::import::report::ImportStats;
 use steadfast_ops::import::source::spawn_feed;
@@ -60,7 +61,12 @@ pub(super) async fn follow(args: &ImportArgs, from: &str) -> Result<String, Tran
         prepared = prepare(args, &source) => prepared,
     }?;
     let (existing, has_commands) = (existing_data_policy(args), shards.refusal().is_none());
-    let options = CopyOptions { existing, has_commands, ..CopyOptions::default() };
+    let (room, when_full) = if args.evict {
+        (LoadRoom::Evict, WhenFull::Fail)
+    } else {
+        (LoadRoom::UpTo(0), WhenFull::FailOnEviction)
+    };
+    let options = CopyOptions { existing, room, when_full, has_commands, ..CopyOptions::default() };
     let mut load = tokio::select! {
         biased; // handle Ctrl-C first
         () = signals.recv() => Err(TransferError::NothingWritten(TransferError::Interrupted.into())),

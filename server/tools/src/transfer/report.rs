@@ -254,6 +254,11 @@ pub(super) fn conclude(
         sentences.push(advice.to_owned());
     }
     if stats.left_out_count() > unmerged {
+        if stats.commands > 0 {
+            sentences.push(
+                "Redis may since have emptied some of the evicted keys, or let them expire".into(),
+            );
+        }
         if stats.has_unfinished_index {
             sentences.push(
                 "The source had not finished a search index, which now takes more memory".into(),
