@@ -1,6 +1,7 @@
 """`steadfast import --from` with a Redis Cluster, with sources that cannot be replicated, and with signals."""
 
 import functools
+import re
 import signal
 import subprocess
 
@@ -250,6 +251,15 @@ def test_second_signal_ends_an_import_whose_target_hangs(start_redis, follow, no
     wait_for_output(importer, "stopping")
     importer.send_signal(signal.SIGINT)
     assert importer.wait(timeout=60) == 1
+
+
+def test_progress_counts_no_evicted_key_as_copied(start_redis, processes, import_argv, node):
+    source = start_redis(*NO_DELAY)
+    connect(source).mset({f"key:{number}": "v" * 2000 for number in range(3000)})
+    connect(node).config_set("maxmemory", "2mb", "maxmemory-policy", "allkeys-lru", "compression", "no")
+    importer = processes.start([*import_argv(source), "--evict"])
+    wait_for_output(importer, "following what is written")
+    assert int(re.search(r"copied (\d+) keys", importer.log.read_text())[1]) < 2000
 
 
 def test_a_redis_that_is_too_full_is_copied_with_its_hot_keys(start_redis, copy, node):

@@ -18,7 +18,7 @@ use super::report::{ImportStats, LeftOut, describe_key};
 /// Which of the target's keys belong to the source.
 #[derive(Debug, Default)]
 pub(super) enum SourceKeys {
-    /// All of them, because the target was empty and has no other client.
+    /// All of them, because the target was empty, and has no other client or evicts nothing.
     #[default]
     All,
     /// All of them, and the commands of the source go on changing them.

@@ -250,12 +250,15 @@ impl Copier {
             if keys > 0 && options.existing == ExistingData::MustBeEmpty {
                 return Err(ImportError::NotEmpty(keys));
             }
-            self.target.account = Account::new(match options {
-                CopyOptions { has_commands: true, .. } => {
-                    SourceKeys::Replayed(EvictedKeys::default())
-                }
-                CopyOptions { is_only_client: true, .. } => SourceKeys::All,
-                _ => SourceKeys::Listed(BTreeMap::new()),
+            let is_emptied =
+                matches!(options.existing, ExistingData::MustBeEmpty | ExistingData::Flush);
+            let may_evict = self.status.evicts() || options.applies_settings;
+            self.target.account = Account::new(if options.has_commands {
+                SourceKeys::Replayed(EvictedKeys::default())
+            } else if is_emptied && (options.is_only_client || !may_evict) {
+                SourceKeys::All
+            } else {
+                SourceKeys::Listed(BTreeMap::new())
             });
             self.packer = KeyPacker::new(options.room);
             self.compression = LoadCompression::of(&self.status);
@@ -379,18 +382,21 @@ impl Copier {
         for (db, key) in partial.into_iter().flatten() {
             self.send_in(db, &[b"UNLINK".to_vec(), key]).await?;
         }
-        self.count_evicted_keys();
+        self.count_evicted_keys().await?;
         self.check_memory()
     }
 
-    /// Updates the keys that a load with commands has left out. Returns whether there are any.
-    fn count_evicted_keys(&mut self) -> bool {
+    /// Updates the keys that a load with commands has left out, and those that the target has.
+    async fn count_evicted_keys(&mut self) -> Result<(), ImportError> {
         let Some(keys) = self.target.account.evicted_keys().map(|it| it.list()) else {
-            return false;
+            return Ok(());
         };
         let has_any = keys.count > 0;
         self.stats.left_out.insert(LeftOut::Evicted, keys);
-        has_any
+        if has_any {
+            self.stats.keys = self.status().await?.keys(); // commands may have created the evicted keys
+        }
+        Ok(())
     }
 
     /// Returns whether the load has ended. Another tool may have begun its own since.
@@ -839,10 +845,7 @@ impl Copier {
         while self.status().await?.text("phase") == "ending" {
             wait_for_expiry_times(started).await?;
         }
-        if self.count_evicted_keys() {
-            self.stats.keys = self.status.keys(); // commands may have created the evicted keys
-        }
-        Ok(())
+        self.count_evicted_keys().await
     }
 
     async fn send(&mut self, args: &[&[u8]]) -> Result<(), ImportError> {

@@ -76,6 +76,8 @@ struct Database {
     examples: BTreeSet<Vec<u8>>,
     /// The evicted keys that may exist with a part of their value.
     partial: BTreeSet<Vec<u8>>,
+    /// For each key that was renamed or computed, the one that the target has evicted.
+    origins: BTreeMap<u64, String>,
 }
 
 /// The keys that Redis had after the commands that were followed so far, and that the target lacks.
@@ -143,29 +145,37 @@ impl EvictedKeys {
         // The source of a move loses the same element, whatever its destination holds.
         let receives =
             |flags: KeyFlags| flags.intersects(KeyFlags::OW | KeyFlags::INSERT | KeyFlags::UPDATE);
-        let is_receiver =
-            |db: u64, key: &[u8]| keys.iter().any(|it| it.0 == db && it.1 == key && receives(it.2));
-        if let Some((db, evicted, _)) = missing.first()
-            && let Some((_, key, _)) = whole.iter().find(|(db, key, _)| is_receiver(*db, key))
-        {
-            let (evicted, destination) = (describe_key(evicted, *db), display_key(key));
-            return Err(ImportError::EvictedInput { evicted, destination });
+        let origin = missing.first().map(|(db, key, _)| {
+            let origin = self.0[db].origins.get(&xxh3_64(key));
+            origin.map_or_else(|| describe_key(key, *db), String::clone)
+        });
+        if let Some(evicted) = &origin {
+            let receivers: BTreeSet<_> =
+                keys.iter().filter(|it| receives(it.2)).map(|it| (it.0, &it.1)).collect();
+            if let Some((_, key, _)) = whole.iter().find(|it| receivers.contains(&(it.0, &it.1))) {
+                let (evicted, destination) = (evicted.clone(), display_key(key));
+                return Err(ImportError::EvictedInput { evicted, destination });
+            }
         }
-        let needs_evicted = !missing.is_empty();
         for (db, key, flags) in keys.into_iter().filter(|(.., flags)| !flags.contains(KeyFlags::RO))
         {
             let stays_evicted = self.contains(db, &key) && !flags.contains(KeyFlags::RM);
-            if needs_evicted && (receives(flags) || stays_evicted) {
+            if let Some(origin) = origin.as_ref().filter(|_| receives(flags) || stays_evicted) {
                 self.add(db, &key);
-                self.0.entry(db).or_default().partial.insert(key);
+                let database = self.0.entry(db).or_default();
+                if !stays_evicted {
+                    database.origins.insert(xxh3_64(&key), origin.clone());
+                }
+                database.partial.insert(key);
             } else if let Some(database) = self.0.get_mut(&db)
                 && database.hashes.remove(&xxh3_64(&key))
             {
                 database.examples.remove(&key);
                 database.partial.remove(&key);
+                database.origins.remove(&xxh3_64(&key));
             }
         }
-        Ok(!needs_evicted)
+        Ok(origin.is_none())
     }
 }
 
@@ -198,6 +208,17 @@ mod tests {
             let names = names.map(|names| names.into_iter().map(|it| it.1).collect::<String>());
             assert_eq!(names.as_deref(), left_out, "{line}");
         }
+    }
+
+    #[test]
+    fn error_names_the_key_that_must_be_protected() {
+        let mut evicted = EvictedKeys::default();
+        evicted.add(0, b"gone");
+        for line in ["RENAME gone batch", "MOVE batch 1"] {
+            follow(&mut evicted, 0, line).expect("no whole key is changed");
+        }
+        let error = follow(&mut evicted, 1, "RPOPLPUSH batch running").expect_err("a job is lost");
+        assert!(error.to_string().contains("`gone in database 0` to `running`"), "{error}");
     }
 
     #[test]
