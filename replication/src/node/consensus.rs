@@ -268,6 +268,15 @@ impl Consensus {
 
     // ---- messages and elections ----
 
+    /// Resumes the appends to a peer whose commit index shows that it has its snapshot. If the
+    /// confirmation was lost, Raft would otherwise wait until the transfer times out.
+    pub(super) fn end_arrived_snapshot(&mut self, peer: u64, commit: u64) {
+        let pending = self.tracker().get(peer).map_or(0, |progress| progress.pending_snapshot);
+        if (1..=commit).contains(&pending) {
+            self.raw_mut().report_snapshot(peer, raft::SnapshotStatus::Finish);
+        }
+    }
+
     pub(super) fn step(&mut self, message: eraftpb::Message) {
         let before = self.raw.raft.state;
         let only_commits = self.only_advances_commit(&message);

@@ -374,6 +374,7 @@ impl Node {
                 if self.raft.is_leader() && message.term == self.raft.term() =>
             {
                 self.peers.record_response(&self.raft, message.from);
+                self.raft.end_arrived_snapshot(message.from, message.commit);
             }
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
                 self.elections.record_vote_response(&self.raft, &message);

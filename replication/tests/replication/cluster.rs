@@ -30,6 +30,7 @@ const VOTERS: [u64; 3] = [1, 2, 3];
 const STEPS: u64 = 6000;
 /// The eraftpb message type `MsgAppend`.
 const APPEND: i32 = 3;
+const APPEND_RESPONSE: i32 = 4;
 
 /// A seeded random number generator.
 struct SplitMix64(u64);
@@ -105,6 +106,10 @@ struct TestCluster {
     log_grows: bool,
     /// Append messages to this node are lost. Other messages are delivered.
     starved: Option<u64>,
+    /// If set, the sender of a snapshot gets neither the result of the transfer nor the response to it.
+    has_silent_transfers: bool,
+    /// The node whose responses to appends are lost until it gets an append.
+    muted: Option<u64>,
 }
 
 impl TestCluster {
@@ -132,6 +137,8 @@ impl TestCluster {
             reads: 0,
             log_grows: false,
             starved: None,
+            has_silent_transfers: false,
+            muted: None,
         };
         VOTERS.into_iter().for_each(|id| cluster.start(id));
         cluster
@@ -460,7 +467,7 @@ impl TestCluster {
         self.arrive(to, input, lost);
     }
 
-    /// Delivers or drops an input. The sender of a snapshot is always notified of the outcome.
+    /// Delivers or drops an input. The sender of a snapshot is notified of the outcome.
     fn arrive(&mut self, to: u64, input: Input, lost: bool) {
         let sender = match &input {
             Input::SnapshotReceived { message, .. } => Some(message.from),
@@ -468,10 +475,15 @@ impl TestCluster {
         };
         let is_append = matches!(&input, Input::Peer { message, .. } if message.msg_type == APPEND);
         let starves = is_append && self.starved == Some(to);
-        if !lost && !starves {
+        self.muted.take_if(|muted| is_append && *muted == to);
+        let is_muted = matches!(&input, Input::Peer { message, .. }
+            if message.msg_type == APPEND_RESPONSE && self.muted == Some(message.from));
+        if !lost && !starves && !is_muted {
             self.input(to, input);
         }
-        if let Some(sender) = sender {
+        if sender.is_some() && self.has_silent_transfers {
+            self.muted = Some(to);
+        } else if let Some(sender) = sender {
             self.input(sender, Input::SnapshotSent { to, arrived: !lost });
         }
     }

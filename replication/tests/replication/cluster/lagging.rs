@@ -40,6 +40,16 @@ fn leader_retains_log_for_connected_member() {
     }
 }
 
+#[test]
+fn member_gets_entries_although_the_confirmation_of_its_snapshot_is_lost() {
+    for seed in 0..6 {
+        let mut cluster = TestCluster { has_silent_transfers: true, ..TestCluster::new(seed) };
+        settle(seed, &mut cluster);
+        starve(seed, &mut cluster, 250);
+        assert!(cluster.installs > 0, "seed {seed}");
+    }
+}
+
 /// With `snapshot_log_grows`, the in-memory log is capped at twice the initial snapshot threshold,
 /// even if no memory limit is set. Older entries that a member needs are read from disk.
 #[test]
