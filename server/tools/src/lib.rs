@@ -92,7 +92,8 @@ fn spill_dir(command: &Command) -> Option<PathBuf> {
         Command::History(command) => command.replayed_dir().map(DirArgs::temporary_dir),
         Command::Recover(args) => Some(recover::temporary_dir(&args.output)),
         Command::Migrate(args) => Some(recover::temporary_dir(&args.output)),
-        // These hold one value at a time, and at most a hash of each key. They also work on a read-only file system.
+        // These hold one value at a time, and at most a hash of each key. They also work on a
+        // read-only file system.
         Command::Backup(_)
         | Command::Check { .. }
         | Command::Archive(_)
