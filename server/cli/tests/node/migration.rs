@@ -384,7 +384,7 @@ fn aof_import_reports_evicted_keys_and_leaves_no_part_of_them() {
     );
     let mut client = node.client();
     let (file, port) = (file.display().to_string(), node.port.to_string());
-    let error = startup_error(&["import", &file, "--port", &port]);
+    let error = startup_error(&["import", &file, "--port", &port, "--evict"]);
     let whole = (0..KEYS).filter(|key| query(&mut client, &format!("HLEN h:{key}")) == "2").count();
     assert_eq!(query(&mut client, "DBSIZE"), whole.to_string());
     assert!(error.contains(&format!("left out {} keys", KEYS - whole)), "{error}");
