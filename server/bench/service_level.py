@@ -308,7 +308,8 @@ def idle_workers(options):
     async def measure(container):
         workers = []
         for number in range(IDLE_WORKERS):
-            workers.append(bullmq.Worker(f"queue{number}", process, {"connection": f"redis://127.0.0.1:{container.port}"}))
+            url = f"redis://127.0.0.1:{container.port}?socket_timeout=60"  # redis-py 8 would give up just as a poll ends
+            workers.append(bullmq.Worker(f"queue{number}", process, {"connection": url}))
             await asyncio.sleep(5 / IDLE_WORKERS)  # each polls every five seconds, and independent processes are not in step
         before = container.counters()
         await asyncio.sleep(options.seconds)
