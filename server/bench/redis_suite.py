@@ -30,6 +30,8 @@ EXCLUDED_TESTS = [
     "XREAD and XREADGROUP against wrong parameter",
     # It needs PFDEBUG SIMD of Redis 8.0, and fails on Redis 7.4.
     "PFMERGE results with simd",
+    # A patch of Debian adds it, and it crashes Redis 7.4.
+    "Wrong arity EVAL in acl_check_cmd returns error not crash",
 ]
 TYPE_UNITS = "string incr hash list list-2 list-3 set zset stream stream-cgroups"
 OTHER_UNITS = """expire scan multi pubsub scripting functions bitops bitfield hyperloglog geo introspection introspection-2 tracking
