@@ -264,7 +264,7 @@ fn first_start_evicts_whole_keys_of_a_larger_volume() {
 }
 
 /// Writes an append-only file with `first`, 6 MB of cache entries and `last`.
-fn large_append_only_file(dir: &TempDir, first: &[&str], last: &[&str]) -> PathBuf {
+fn large_append_only_file(dir: &TempDir, first: &[String], last: &[String]) -> PathBuf {
     let (path, mut file, value) = (dir.path().join("appendonly.aof"), Vec::new(), "v".repeat(2000));
     first.iter().for_each(|line| encode_command(&line.split(' ').collect::<Vec<_>>(), &mut file));
     for key in 0..3000 {
@@ -295,14 +295,21 @@ fn import_evicts_only_if_it_may() {
 fn import_stops_instead_of_deleting_a_queue_that_an_evicted_key_feeds() {
     let flags = [&CACHE[..], &["--maxmemory-policy", "volatile-ttl"]].concat();
     let (dir, target) = (TempDir::new(), Site::new(&flags));
-    let first = ["RPUSH new a b", "PEXPIREAT new 4102444800000", "RPUSH running job"];
-    let file = large_append_only_file(&dir, &first, &["LMOVE new running LEFT RIGHT"]);
+    // Eviction samples the keys, so it could miss a single queue.
+    let for_each_queue = |line: &str| -> Vec<_> {
+        (0..40).map(|queue| line.replace('#', &queue.to_string())).collect()
+    };
+    let mut first = vec!["RPUSH running job".to_owned()];
+    first.extend(for_each_queue("RPUSH new# a b"));
+    first.extend(for_each_queue("PEXPIREAT new# 4102444800000"));
+    let last = for_each_queue("LMOVE new# running LEFT RIGHT");
+    let file = large_append_only_file(&dir, &first, &last);
     let text = tool(&target.node, "import --evict", &file, 1);
-    assert!(text.contains("from `new in database 0` to `running`"), "{text}");
+    assert!(text.contains("from `new") && text.contains("` to `running`"), "{text}");
 
-    target.run("CONFIG SET evict-protect-keys new");
+    target.run("CONFIG SET evict-protect-keys new*");
     tool(&target.node, "import --empty-first --evict", &file, LEFT_OUT);
-    assert_eq!(target.run("LRANGE running 0 -1"), "[job a]");
+    assert_eq!(target.run("LRANGE running 0 -1"), format!("[job{}]", " a".repeat(40)));
 }
 
 #[test]

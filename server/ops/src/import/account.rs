@@ -55,7 +55,7 @@ impl Account {
             }
             Reply::Error(error) => {
                 let name = describe_key(headers.next().unwrap_or_default().key, command.db);
-                return Err(ImportError::refused(format!("`{name}`"), error));
+                return Err(ImportError::refused(name, error));
             }
             _ => return Err(ImportError::Protocol),
         };

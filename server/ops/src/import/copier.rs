@@ -30,7 +30,7 @@ use super::feed::{Batches, ImportStep};
 use super::keys::KeyPacker;
 use super::metadata::{Argv, BackupUsers, Definition, split_setting};
 use super::plan::Definitions;
-use super::report::{ImportStats, LeftOut, describe_key, display_key};
+use super::report::{ImportStats, LeftOut, display_key};
 use super::shard::{ShardFilter, SourceShards};
 use super::status::TargetStatus;
 use super::target::{Target, handle_error};
@@ -668,8 +668,7 @@ impl Copier {
     async fn send_key(&mut self, entry: &RdbEntry) -> Result<(), ImportError> {
         if !self.select(entry.db).await? {
             if entry.part.is_last() {
-                let example = describe_key(&entry.key, entry.db);
-                self.stats.record_omitted(self.beyond_databases("keys"), &example);
+                self.stats.record_omitted_key(self.beyond_databases("keys"), entry.db, &entry.key);
             }
             return Ok(());
         }

@@ -94,20 +94,20 @@ pub enum ImportError {
     )]
     TooFewDatabases { needed: u64, available: u64 },
     #[error(
-        "the target node is out of memory (OOM), and cannot store `{0}`. Raise `maxmemory`, or give \
+        "the target node is out of memory (OOM), and cannot store {0}. Raise `maxmemory`, or give \
          the smallest node more memory"
     )]
     Full(String),
     #[error(
-        "the data does not fit into the target node, which has no room for `{0}`. Raise `maxmemory`, or give \
-         the smallest node more memory. To let it evict keys, first name long-held locks in \
-         `evict-protect-keys`, and add --evict"
+        "the data does not fit into the target node, which has no room for {0}. Raise \
+         `maxmemory`, or give the smallest node more memory. To let it evict keys, first name \
+         long-held locks in `evict-protect-keys`, and add --evict"
     )]
     WouldEvict(String),
     #[error(
-        "Redis has added data from `{evicted}` to `{destination}`, but the target had evicted the first key. \
-         Name it in `evict-protect-keys`, or give the target more memory. For an append-only file, you can \
-         run BGREWRITEAOF in Redis instead"
+        "Redis has added data from {evicted} to {destination}, but the target had evicted the \
+         first key. Name it in `evict-protect-keys`, or give the target more memory. For an \
+         append-only file, you can run BGREWRITEAOF in Redis instead"
     )]
     EvictedInput { evicted: String, destination: String },
     #[error(

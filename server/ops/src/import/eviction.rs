@@ -14,7 +14,7 @@ use steadfast_core::commands::resolve;
 use steadfast_core::spec::KeyFlags;
 
 use super::ImportError;
-use super::report::{KeyList, NAMES_MAX, describe_key, display_key};
+use super::report::{KeyList, NAMES_MAX, describe_key};
 
 /// The key's value goes to another name.
 const RENAMED: KeyFlags = KeyFlags::RM.union(KeyFlags::RW);
@@ -152,8 +152,8 @@ impl EvictedKeys {
         if let Some(evicted) = &origin {
             let receivers: BTreeSet<_> =
                 keys.iter().filter(|it| receives(it.2)).map(|it| (it.0, &it.1)).collect();
-            if let Some((_, key, _)) = whole.iter().find(|it| receivers.contains(&(it.0, &it.1))) {
-                let (evicted, destination) = (evicted.clone(), display_key(key));
+            if let Some((db, key, _)) = whole.iter().find(|it| receivers.contains(&(it.0, &it.1))) {
+                let (evicted, destination) = (evicted.clone(), describe_key(key, *db));
                 return Err(ImportError::EvictedInput { evicted, destination });
             }
         }
@@ -218,7 +218,7 @@ mod tests {
             follow(&mut evicted, 0, line).expect("no whole key is changed");
         }
         let error = follow(&mut evicted, 1, "RPOPLPUSH batch running").expect_err("a job is lost");
-        assert!(error.to_string().contains("`gone in database 0` to `running`"), "{error}");
+        assert!(error.to_string().contains("`gone` to `running`"), "{error}");
     }
 
     #[test]

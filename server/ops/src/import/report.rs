@@ -81,7 +81,7 @@ pub struct ImportStats {
     pub target_shards: Vec<String>,
     /// Whether the node runs without persistence.
     pub is_in_memory_only: bool,
-    /// The count and one example for each kind of omitted data.
+    /// The count and one quoted example for each kind of omitted data.
     omitted: BTreeMap<String, (u64, String)>,
 }
 
@@ -107,10 +107,7 @@ impl KeyList {
 
     /// Lists up to `count_max` names.
     fn describe(&self, count_max: usize) -> String {
-        let names = self.names.iter().take(count_max).map(|(db, name)| match db {
-            0 => format!("`{name}`"),
-            _ => format!("`{name}` in database {db}"),
-        });
+        let names = self.names.iter().take(count_max).map(|(db, name)| quote_key(name, *db));
         let more = self.count - names.len() as u64;
         names.chain((more > 0).then(|| format!("and {more} more"))).collect::<Vec<_>>().join(", ")
     }
@@ -200,12 +197,12 @@ impl ImportStats {
     /// Returns the name of a key that was left out for one of these reasons, if there is one.
     pub(super) fn first_left_out(&self, reasons: RangeInclusive<LeftOut>) -> Option<String> {
         let (_, keys) = self.left_out.range(reasons).next()?;
-        keys.names.first().map(|(db, name)| format!("{name} in database {db}"))
+        keys.names.first().map(|(db, name)| quote_key(name, *db))
     }
 
     pub(super) fn record_invalid(&mut self, db: u64, key: &[u8]) {
         let description = "values that are malformed or larger than 512 MB";
-        self.record_omitted(description.to_owned(), &describe_key(key, db));
+        self.record_omitted_key(description.to_owned(), db, key);
     }
 
     pub(super) fn record_unsupported(&mut self, db: u64, key: &[u8], kind: &RdbValueKind) {
@@ -214,11 +211,15 @@ impl ImportStats {
             RdbValueKind::Module(name) => format!("values of the module type {name}"),
             RdbValueKind::Array => "values of the type array".to_owned(),
         };
-        self.record_omitted(description, &describe_key(key, db));
+        self.record_omitted_key(description, db, key);
     }
 
     pub(super) fn record_omitted(&mut self, description: String, example: &str) {
-        self.omitted.entry(description).or_insert_with(|| (0, example.to_owned())).0 += 1;
+        self.omitted.entry(description).or_insert_with(|| (0, format!("`{example}`"))).0 += 1;
+    }
+
+    pub(super) fn record_omitted_key(&mut self, description: String, db: u64, key: &[u8]) {
+        self.omitted.entry(description).or_insert_with(|| (0, describe_key(key, db))).0 += 1;
     }
 
     /// Returns whether the target supports everything in the source.
@@ -229,7 +230,7 @@ impl ImportStats {
     /// Describes the omitted data, for use inside a message.
     pub fn describe_omitted(&self) -> String {
         let describe = |(description, (count, example)): (&String, &(u64, String))| {
-            format!("{description}: {count} (such as `{example}`)")
+            format!("{description}: {count} (such as {example})")
         };
         self.omitted.iter().map(describe).collect::<Vec<_>>().join("; ")
     }
@@ -258,8 +259,13 @@ pub(super) fn display_key(key: &[u8]) -> String {
     if key.len() > BYTES_MAX { format!("{shown}...") } else { shown }
 }
 
+/// Names a key in a message, with quotes.
 pub(super) fn describe_key(key: &[u8], db: u64) -> String {
-    format!("{} in database {db}", display_key(key))
+    quote_key(&display_key(key), db)
+}
+
+fn quote_key(name: &str, db: u64) -> String {
+    if db == 0 { format!("`{name}`") } else { format!("`{name}` in database {db}") }
 }
 
 /// Formats a size for a message.

@@ -409,8 +409,8 @@ async fn run_import(
     if stats.left_out_count() > 0 {
         tracing::warn!(
             "the Redis files hold more data than this node can, so the import evicted {} keys \
-             under `maxmemory-policy`, some of which may since have expired or been emptied. The files still have them. \
-             The node now holds {} keys",
+             under `maxmemory-policy`, some of which may since have expired or been emptied. The \
+             files still have them. The node now holds {} keys",
             stats.left_out_count(),
             stats.keys
         );
