@@ -613,6 +613,27 @@ fn replay_that_gives_another_past_is_an_error() {
     }
 }
 
+/// A second replay would double the time of `restore --to`.
+#[test]
+fn one_replay_reads_a_past_state_and_checks_it() {
+    let mut setup = Setup::new(&[]);
+    setup.send("SET first 1");
+    let index = setup.number("raft_applied_index");
+    setup.send("SET second 2, SET third 3, FLUSHALL");
+    setup.save(1);
+    let (disk, replays) = (FileDisk::unlocked(setup.dir()).expect("it exists"), Cell::new(0));
+    let count = |it: Progress| {
+        replays.set(replays.get() + u64::from((it.step, it.done) == (Step::Replaying, 1)));
+        Ok(())
+    };
+    let history = History::open(&disk, &count).expect("the history is readable");
+    let past = history.read_state_at(Point::Index(index), None, |state| state.key_count(0));
+    let past = past.expect("the history has the entry");
+    assert!(past.describe().contains("matches the node's digests"), "{}", past.describe());
+    assert!(past.machine.1.applied_index() > index);
+    assert_eq!((past.machine.0, replays.get()), (1, 1));
+}
+
 #[test]
 fn unchecked_entries_are_stated_and_later_semantics_are_refused() {
     let dir = TempDir::new();

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use steadfast_core::machine::StateMachine;
+use steadfast_core::state::State;
 
 use super::replay::Replay;
 use super::{History, HistoryError, Point, Position, format_time};
@@ -78,31 +79,58 @@ impl History<'_> {
     /// # Errors
     /// Fails if the history lacks that state, or if the replay differs from a recorded digest.
     pub fn state_at(&self, point: Point, db: Option<usize>) -> Result<PastState, HistoryError> {
-        let stop = &mut |_: &_| ControlFlow::Break(());
-        let past = match point {
-            Point::BeforeFlush => self.replay_to_flush(None, db, stop),
-            Point::BeforeFlushAt(index) => self.replay_to_flush(Some(index), db, stop),
-            _ => self.state_after(self.resolve(point, db)?),
-        };
-        past?.try_map(|replay| Ok(replay.into_machine()))
+        let past = self.read_state_at(point, db, |_| ())?;
+        let index = past.position.requests.is_none().then_some(past.position.index);
+        past.try_map(|((), machine)| {
+            let Some(index) = index.filter(|it| *it < machine.applied_index()) else {
+                return Ok(machine);
+            };
+            drop(machine);
+            let mut replay = self.replay_from(index)?;
+            replay.run_to(index)?;
+            Ok(replay.into_machine())
+        })
     }
 
-    /// Rebuilds the state after entry `index`. A first replay continues to the next recorded
-    /// digest, so that the entries since the previous digest are checked too.
-    fn state_after(&self, index: u64) -> Result<PastState<Replay<'_>>, HistoryError> {
+    /// Passes the state at `point` to `read`. The replay then continues to the next recorded digest,
+    /// so that the entries since the previous one are checked too. Returns the result of `read`, and
+    /// the state in which the replay has ended. This can take half the time of [`Self::state_at`].
+    ///
+    /// # Errors
+    /// See [`Self::state_at`].
+    pub fn read_state_at<T>(
+        &self,
+        point: Point,
+        db: Option<usize>,
+        read: impl FnOnce(&State) -> T,
+    ) -> Result<PastState<(T, StateMachine)>, HistoryError> {
+        let stop = &mut |_: &_| ControlFlow::Break(());
+        let (mut past, end) = match point {
+            Point::BeforeFlush => (self.replay_to_flush(None, db, stop)?, None),
+            Point::BeforeFlushAt(index) => (self.replay_to_flush(Some(index), db, stop)?, None),
+            _ => {
+                let index = self.resolve(point, db)?;
+                let (end, mut replay) = (self.next_digest(index)?, self.replay_from(index)?);
+                replay.expect_end(end);
+                replay.run_to(index)?;
+                (PastState::new(replay, Position { index, requests: None }, 0), Some(end))
+            }
+        };
+        let result = read(past.machine.machine());
+        if let Some(end) = end {
+            past.machine.run_to(end)?;
+            past.verified = past.machine.verified_index();
+        }
+        past.try_map(|replay| Ok((result, replay.into_machine())))
+    }
+
+    /// Returns the first entry whose digest can confirm a replay to `index`, or else `index`.
+    fn next_digest(&self, index: u64) -> Result<u64, HistoryError> {
         let range = self.range_of(index)?;
         // A replay that starts from a snapshot learns nothing from that snapshot's digest.
         let later = index + u64::from(range.bases.contains(&index))..=range.last;
         let digests = &self.context.digests;
         let next = digests.states_in(later.clone()).chain(digests.flushes_in(later)).next();
-        let mut replay = self.replay_from(index)?;
-        replay.run_to(next.unwrap_or(index))?;
-        let verified = replay.verified_index();
-        if replay.index() > index {
-            drop(replay);
-            replay = self.replay_from(index)?;
-            replay.run_to(index)?;
-        }
-        Ok(PastState::new(replay, Position { index, requests: None }, verified))
+        Ok(next.unwrap_or(index))
     }
 }

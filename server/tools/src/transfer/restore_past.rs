@@ -274,8 +274,7 @@ fn read(
             let past = LaterReplay::run(history, (index, db), args.accept_gap, export)?;
             return past.try_map(|(exported, replay)| Ok((exported, Some(replay))));
         }
-        history.state_at(point, db)?.try_map(|machine| {
-            let exported = export(&machine);
+        history.read_state_at(point, db, export)?.try_map(|(exported, machine)| {
             past::discard(machine);
             Ok((exported, None))
         })
