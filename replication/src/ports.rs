@@ -236,6 +236,13 @@ pub trait File: Send + 'static {
     /// # Errors
     /// `StorageFull` if the disk has no space. After any error, some bytes may have been written.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Writes `bytes` zeroes, which small writes will replace.
+    ///
+    /// # Errors
+    /// See [`Self::write_at`].
+    fn write_zeroes(&mut self, bytes: u64, offset: u64) -> io::Result<()> {
+        self.write_at(&vec![0; bytes as usize], offset)
+    }
     /// Makes the file's contents durable. A failure may drop dirty pages, so it is never retried
     /// and the node stops.
     fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>>;

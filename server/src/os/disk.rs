@@ -361,6 +361,16 @@ impl ports::File for DiskFile {
         self.file.write_all_at(bytes, offset)
     }
 
+    /// Linux caches a large write in a large folio. Each later write and sync would visit all of its
+    /// blocks, so this writes one page at a time.
+    fn write_zeroes(&mut self, bytes: u64, offset: u64) -> io::Result<()> {
+        const PAGE: [u8; 4096] = [0; 4096];
+        (0..bytes).step_by(PAGE.len()).try_for_each(|done| {
+            let len = (bytes - done).min(PAGE.len() as u64);
+            self.write_at(&PAGE[..len as usize], offset + done)
+        })
+    }
+
     fn sync(&mut self) -> LocalBoxFuture<'_, io::Result<()>> {
         let (file, tracks_latency) = (Arc::clone(&self.file), self.tracks_latency);
         Box::pin(sync_thread::run(move || {
@@ -384,6 +394,18 @@ mod tests {
     fn a_lock_is_retried_until_it_is_released() {
         let mut results = (0..3).map(|_| Err(TryLockError::WouldBlock));
         assert!(retry_lock(|| results.next().unwrap_or(Ok(()))).is_ok());
+    }
+
+    #[test]
+    fn zeroes_replace_exactly_their_range() {
+        use ports::File as _;
+        let mut file =
+            DiskFile { file: tempfile::tempfile().unwrap().into(), tracks_latency: false };
+        file.write_at(&[7; 10_000], 0).unwrap();
+        file.write_zeroes(9000, 100).unwrap();
+        let mut read = [1; 10_000];
+        file.file.read_exact_at(&mut read, 0).unwrap();
+        assert!(read.iter().enumerate().all(|(at, it)| (*it == 0) == (100..9100).contains(&at)));
     }
 
     #[test]

@@ -81,7 +81,7 @@ impl Preallocation {
             }
             _ => {
                 let len = CHUNK_BYTES.min(self.bytes - self.zeroed);
-                file.write_at(&vec![0; len as usize], self.zeroed).context(operation)?;
+                file.write_zeroes(len, self.zeroed).context(operation)?;
                 len
             }
         };
