@@ -17,11 +17,18 @@ pub(super) struct MatchQuery {
     commit_index: u64,
     /// How many members had that entry at the last response.
     stored_by: Option<usize>,
+    has_seen_tick: bool,
 }
 
 impl MatchQuery {
-    pub(super) const fn is_new(&self) -> bool {
-        self.stored_by.is_none()
+    const fn new(id: u64, commit_index: u64) -> Self {
+        Self { id, commit_index, stored_by: None, has_seen_tick: false }
+    }
+
+    /// Counts a tick, and returns whether the query stays. It must last until `WAIT` asks again, even if
+    /// a tick follows it at once.
+    pub(super) const fn survives_tick(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_seen_tick, true)
     }
 }
 
@@ -41,7 +48,7 @@ impl RunningDriver {
     pub(super) fn begin_match_query(&mut self, from: u64, id: u64) {
         self.step(Input::ReplicasAwaited);
         let commit_index = self.node.raft().commit_index();
-        self.match_queries.insert(from, MatchQuery { id, commit_index, stored_by: None });
+        self.match_queries.insert(from, MatchQuery::new(id, commit_index));
     }
 
     /// Responds to each query at once, and again whenever another member has caught up, so that `WAIT` need
@@ -79,5 +86,16 @@ impl RunningDriver {
             query_id: response.query_id,
             match_indexes: match_indexes.collect(),
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answered_query_lasts_for_a_whole_tick() {
+        let mut query = MatchQuery { stored_by: Some(2), ..MatchQuery::new(1, 7) };
+        assert_eq!([query.survives_tick(), query.survives_tick()], [true, false]);
     }
 }

@@ -350,7 +350,7 @@ impl RunningDriver {
             DriverInput::Tick => {
                 self.log.send_hint()?;
                 // A member may be down, and `WAIT` asks again.
-                self.match_queries.retain(|_, query| query.is_new());
+                self.match_queries.retain(|_, query| query.survives_tick());
                 self.step(Input::Tick);
                 self.publish_progress();
                 self.send_space_request()?;
