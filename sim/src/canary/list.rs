@@ -188,7 +188,7 @@ pub const ALL: &[CanarySpec] = &[
         "a rejected vote is decoded as granted",
         &["one-leader"],
     )
-    .found_in("split-votes", 2000)
+    .found_in("split-votes", 200)
     .alone(),
     CanarySpec::new(
         "append-rejection-lost",

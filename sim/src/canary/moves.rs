@@ -146,7 +146,7 @@ pub(super) const WAITER_SURVIVES: CanarySpec = CanarySpec::new(
     "waiter-survives-move",
     InjectedBug::Product(Canary::WaiterSurvivesMove),
     "a blocked command stays on the source after its slot has moved",
-    &["replies", "one-owner"],
+    &["replies", "one-owner", "durability"],
 )
 .found_in("moves", 40);
 

@@ -4,9 +4,9 @@
 
 use super::builder::{FORMED_MS, PlanBuilder, cut, hold};
 use crate::plan::{
-    CutDirection, Fault, FaultClass, Plan, PlannedMemberChange, Poison, Target, Trigger,
+    CutDirection, Fault, FaultClass, FileClass, Plan, PlannedMemberChange, Poison, Target, Trigger,
 };
-use crate::ports::disk::RestoreMode;
+use crate::ports::disk::{IoKind, IoPhase, RestoreMode};
 
 /// The time at which the request is chosen.
 const START_MS: u64 = FORMED_MS + 1000;
@@ -101,10 +101,11 @@ fn all_die(builder: &mut PlanBuilder) {
         builder.add(Trigger::At(START_MS), 0, Fault::Poison(Poison { after_requests, ..poison }));
         builder.header.heal_ms += FATAL_MS;
     } else {
-        // A node that serves again restarts while its log still has the cancelled request.
+        // A node dies just before its first snapshot would replace the cancelled request.
         builder.header.snapshot_log_bytes = 1 << 20;
-        let node = Target::Node(builder.random_node());
-        builder.add(Trigger::At(START_MS + FATAL_MS), 100, Fault::Kill { node });
+        let (node, kind, files) = (builder.random_node(), IoKind::Rename, FileClass::Snapshots);
+        let when = Trigger::Io { node, kind: Some(kind), files, nth: 1, moment: IoPhase::Before };
+        builder.add(when, 100, Fault::Kill { node: Target::Cause });
     }
     add_delays(builder);
 }

@@ -24,5 +24,10 @@ pub(super) fn plan(seed: u64) -> Plan {
         builder.add(when, 100, Fault::PowerCut { node: Target::Cause, silent: false });
         nth += builder.rng.between(1, 4);
     }
+    // If the first leader replicates nothing, a second one in its term leaves no trace in the logs.
+    if seed % 2 == 1 {
+        let fault = Fault::PowerCut { node: Target::Cause, silent: true };
+        builder.add(Trigger::LeaderElected(1), 300, fault);
+    }
     builder.build()
 }
