@@ -1,5 +1,6 @@
 //! The rule for when a batch leaves for the log. A batch has the writes of clients, the node's own
-//! requests, and a tick if one is due. It never waits for requests that have not reached a socket.
+//! requests, and a tick that advances log time, if one is due. It never waits for requests that have not
+//! reached a socket.
 
 use std::time::Duration;
 

@@ -9,8 +9,8 @@
 //! 3. **Upkeep**, with one call for each feature.
 //! 4. **Propose** the requests that are waiting, if the rule in `batch.rs` lets them leave.
 //!
-//! One step of one background job follows (`jobs.rs`). Without an event or a tick, as for a new write,
-//! a turn has only the last phase.
+//! One step of one background job follows (`jobs.rs`). Unless an event or the timer has begun it, a
+//! turn has only the last phase. That is the case for a new write.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -117,7 +117,7 @@ impl EventLoop {
         self.advance_shutdown();
     }
 
-    /// Phase 4. Returns when the batch leaves.
+    /// Phase 4. Returns the rule's decision for the batch.
     fn propose(&mut self, batch: &mut Batch, has_replies: bool) -> Departure {
         if self.front.lifecycle.is_stopping() {
             self.advance_shutdown(); // it waits for connections to end

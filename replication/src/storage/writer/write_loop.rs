@@ -1,9 +1,9 @@
 //! The log writer's loop. It drains the request queue, writes the appends as one group (or several,
 //! if they are large), syncs, and reports completion.
 //!
-//! The writer is an OS thread in production, so that `fdatasync` blocks nothing else. In the
-//! simulator it is a task. Requests are executed in order. On a full disk, appends are buffered and
-//! retried; nothing is partly written.
+//! If replies wait for syncs, the writer is an OS thread, so that `fdatasync` blocks nothing else.
+//! Otherwise, and in the simulator, it is a task. Requests are executed in order. On a full disk,
+//! appends are buffered and retried; nothing is partly written.
 
 use std::collections::VecDeque;
 use std::io;
