@@ -44,7 +44,8 @@ pub trait Process {
 
     /// Returns how long background work should pause now, so that the kernel does not throttle the
     /// process. Call it after each step.
-    fn pause_for_cpu_quota(&self) -> Duration {
+    /// Each of its steps costs about `weight` ordinary ones.
+    fn pause_for_cpu_quota(&self, _weight: u32) -> Duration {
         Duration::ZERO
     }
 

@@ -77,7 +77,8 @@ impl Jobs {
             let Some(pace) = self.poll_job(JOBS[at], node, context) else { continue };
             if self.pacer.allows(pace, context) {
                 let took = self.run(JOBS[at], node);
-                self.pacer.record_step(&node.front, pace, took);
+                let weight = node.replica.snapshots().step_weight();
+                self.pacer.record_step(&node.front, pace, took, weight);
                 self.next = (at + 1) % JOBS.len();
                 return true;
             }

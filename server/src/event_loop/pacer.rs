@@ -56,7 +56,14 @@ impl Pacer {
         matches!(pace, Pace::Urgent) || self.pause.is_none()
     }
 
-    pub(super) fn record_step(&mut self, front: &Frontend, pace: Pace, took: Duration) {
+    /// `weight` is the CPU time that the step causes on all threads, as a multiple of the usual.
+    pub(super) fn record_step(
+        &mut self,
+        front: &Frontend,
+        pace: Pace,
+        took: Duration,
+        weight: u32,
+    ) {
         let share = match pace {
             Pace::Urgent => return,
             Pace::Fixed(pause) => return self.pause = Some(Box::pin(sleep(pause))),
@@ -66,7 +73,7 @@ impl Pacer {
         if std::mem::replace(&mut self.commands, commands) != commands {
             self.owed += took * PAUSE_FACTOR;
         }
-        let pause = front.env.process().pause_for_cpu_quota().max(self.owed);
+        let pause = front.env.process().pause_for_cpu_quota(weight).max(self.owed);
         if pause >= PAUSE_MIN {
             (self.pause, self.owed) = (Some(Box::pin(sleep(pause.mul_f64(share)))), Duration::ZERO);
         }

@@ -14,8 +14,8 @@ use super::cgroups::control_groups;
 
 /// The share of the quota that background work may fill. The rest is for bursts of requests.
 const QUOTA_SHARE: f64 = 0.75;
-/// The most CPU time that one pause makes up for. Background work thus continues even if the
-/// clients alone use more than the share.
+/// The most CPU time that the pause after an ordinary step makes up for. Background work thus
+/// continues even if the clients alone use more than the share.
 const PAUSE_CPU_MAX: Duration = Duration::from_millis(2);
 /// How often the quota is read, because it can change while the process runs.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,8 +33,8 @@ pub(super) struct CpuQuota {
 }
 
 impl CpuQuota {
-    /// Returns how long background work should pause now.
-    pub(super) fn pause(&mut self) -> Duration {
+    /// Returns how long background work should pause now, if its steps cost `weight` ordinary ones.
+    pub(super) fn pause(&mut self, weight: u32) -> Duration {
         let now = Instant::now();
         if self.read_at.is_none_or(|at| now >= at + READ_INTERVAL) {
             (self.cores, self.read_at) = (read_cores(), Some(now));
@@ -42,14 +42,14 @@ impl CpuQuota {
         let Some(cores) = self.cores else { return Duration::ZERO };
         let cpu = clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default();
         let (then, cpu_then) = self.measured.replace((now, cpu)).unwrap_or((now, cpu));
-        self.record(cores, now - then, cpu.saturating_sub(cpu_then))
+        self.record(cores, now - then, cpu.saturating_sub(cpu_then), weight)
     }
 
     /// Records that the process has used `cpu` within `elapsed`, and returns the pause.
-    fn record(&mut self, cores: f64, elapsed: Duration, cpu: Duration) -> Duration {
+    fn record(&mut self, cores: f64, elapsed: Duration, cpu: Duration, weight: u32) -> Duration {
         let allowed_cores = cores * QUOTA_SHARE;
         let excess = (self.excess + cpu).saturating_sub(elapsed.mul_f64(allowed_cores));
-        self.excess = excess.min(PAUSE_CPU_MAX);
+        self.excess = excess.min(PAUSE_CPU_MAX * weight);
         self.excess.div_f64(allowed_cores)
     }
 }
@@ -83,12 +83,12 @@ mod tests {
 
     /// Returns the shares of a core that background work and the whole process use, on a quarter
     /// of a core and beside clients that use the given share.
-    fn shares_beside(clients: f64) -> (f64, f64) {
-        let (mut quota, step) = (CpuQuota::default(), Duration::from_micros(300));
+    fn shares_beside(clients: f64, step_micros: u64, weight: u32) -> (f64, f64) {
+        let (mut quota, step) = (CpuQuota::default(), Duration::from_micros(step_micros));
         let (mut pause, mut total) = (Duration::ZERO, Duration::ZERO);
         for _ in 0..1000 {
             let elapsed = pause + step;
-            pause = quota.record(0.25, elapsed, step + elapsed.mul_f64(clients));
+            pause = quota.record(0.25, elapsed, step + elapsed.mul_f64(clients), weight);
             total += elapsed;
         }
         let background = (step * 1000).div_duration_f64(total);
@@ -97,10 +97,12 @@ mod tests {
 
     #[test]
     fn background_work_uses_what_the_clients_leave_and_never_stops() {
-        for clients in [0.0, 0.1, 0.15] {
-            let (_, process) = shares_beside(clients);
-            assert!((0.18..0.2).contains(&process), "{clients}: {process}");
+        for (step_micros, weight) in [(300, 1), (2000, 5)] {
+            for clients in [0.0, 0.1, 0.15] {
+                let (_, process) = shares_beside(clients, step_micros, weight);
+                assert!((0.18..0.2).contains(&process), "{clients}, {weight}: {process}");
+            }
+            assert!(shares_beside(0.25, step_micros, weight).0 > 0.02);
         }
-        assert!(shares_beside(0.25).0 > 0.02);
     }
 }

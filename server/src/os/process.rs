@@ -58,8 +58,8 @@ impl Process for SystemProcess {
         spill::spilled_bytes()
     }
 
-    fn pause_for_cpu_quota(&self) -> Duration {
-        self.cpu_quota.borrow_mut().pause()
+    fn pause_for_cpu_quota(&self, weight: u32) -> Duration {
+        self.cpu_quota.borrow_mut().pause(weight)
     }
 
     fn release_memory(&self) {

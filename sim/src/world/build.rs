@@ -546,7 +546,7 @@ impl Tap for RaftTracer {
 struct SimulatedProcess;
 
 impl Process for SimulatedProcess {
-    fn pause_for_cpu_quota(&self) -> Duration {
+    fn pause_for_cpu_quota(&self, _weight: u32) -> Duration {
         Duration::from_millis(2)
     }
 }

@@ -50,11 +50,21 @@ struct Encoding {
     /// When a shutdown began to measure its speed, on the monotonic clock, and `bytes` at that time.
     measured_from: Option<(Duration, u64)>,
     steps: StepSize,
+    /// See [`step_size::file_step_weight`].
+    file_step_weight: u32,
     /// Set while a receiver holds it up. The time up to which that delay is recorded.
     delayed_until: Option<Duration>,
 }
 
 impl Snapshots {
+    /// Returns the CPU time of a step of the snapshot in progress, as a multiple of the usual.
+    pub(crate) fn step_weight(&self) -> u32 {
+        self.encoding
+            .as_ref()
+            .filter(|_| self.copies.has_file())
+            .map_or(1, |it| it.file_step_weight)
+    }
+
     /// Returns true if a snapshot is being encoded.
     pub(crate) const fn is_encoding(&self) -> bool {
         self.encoding.is_some()

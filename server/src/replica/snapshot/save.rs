@@ -14,6 +14,7 @@ use steadfast_replication::storage::StateChunk;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::replay_cost::{is_due, is_due_at_shutdown, is_due_with_save};
+use super::step_size::file_step_weight;
 use super::{Encoding, Snapshots, StepSize};
 use crate::config::Config;
 use crate::env::Env;
@@ -162,11 +163,13 @@ impl Replica {
         front.stats.record_snapshot_step(began, front.env.now());
         front.stats.activity.saves.reset_frozen_bytes();
         self.snapshots.copies.clear();
+        let saved_bytes = self.machine.memory_stats().saved_bytes;
         self.snapshots.encoding = Some(Encoding {
             log_output,
             bytes: 0,
             measured_from: None,
             steps: StepSize::default(),
+            file_step_weight: file_step_weight(self.machine.stored_bytes(), saved_bytes),
             delayed_until: None,
         });
         front.env.wake();

@@ -1,4 +1,4 @@
-//! Chooses the size of a snapshot's steps. Writes make them larger, so that the snapshot finishes before
+//! The size and the cost of a snapshot's steps. Writes make them larger, so that the snapshot finishes before
 //! the log or the retained data has grown by much.
 
 use steadfast_replication::storage::CHUNKS_MAX;
@@ -7,6 +7,14 @@ use crate::config::Config;
 
 /// The maximum step size while catching up, as a multiple of the normal size.
 const STEP_FACTOR_MAX: usize = 4;
+/// A higher weight would let the pauses of a busy node stretch a save to many minutes.
+const WEIGHT_MAX: u64 = 5;
+
+/// Returns the CPU time of a step for an RDB file, as a multiple of that without compression. The
+/// file's writer expands each compressed string, and compresses it again.
+pub(super) fn file_step_weight(stored_bytes: u64, saved_bytes: u64) -> u32 {
+    (1 + 3 * saved_bytes / stored_bytes.max(1)).min(WEIGHT_MAX) as u32
+}
 
 #[derive(Debug, Default)]
 pub(super) struct StepSize {
@@ -54,6 +62,12 @@ impl StepSize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn weight_grows_with_the_bytes_that_compression_saves() {
+        let sizes = [(0, 0), (100, 0), (100, 70), (100, 180), (100, 1500)];
+        assert_eq!(sizes.map(|(stored, saved)| file_step_weight(stored, saved)), [1, 1, 3, 5, 5]);
+    }
 
     #[test]
     fn step_size_grows_with_write_load() {
