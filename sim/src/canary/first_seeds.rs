@@ -44,7 +44,6 @@ const FIRST_SEEDS: &[(&str, u64)] = &[
     ("disk-space-not-reserved", 8),
     ("exits-before-removal-confirmed", 11),
     ("expiry-events-dropped", 12),
-    ("idle-injector", 199),
     ("latest-ignored", 8),
     ("level-raised-unchecked", 18),
     ("lost-log-still-counts", 9),
