@@ -42,7 +42,7 @@ class Deployment:
         self._file = file
         self._project = json.loads(json.dumps(yaml.safe_load((ROOT / file).read_text())))  # JSON separates what YAML anchors share
         for service in self._project["services"].values():
-            del service["build"]  # the image has been built
+            service.pop("build", None)  # the image has been built
         for service in map(self._project["services"].get, self.services()):
             service["deploy"]["resources"]["limits"]["cpus"] = str(CPUS)
             service["volumes"].append(".:/backup")
