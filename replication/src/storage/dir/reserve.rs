@@ -96,8 +96,17 @@ pub(crate) fn overwrite_with_reserve(
     offset: u64,
     kept_bytes: u64,
 ) -> io::Result<()> {
+    write_with_reserve(disk, kept_bytes, || file.write_at(bytes, offset))
+}
+
+/// Like [`overwrite_with_reserve`], for any write that can be repeated.
+pub(crate) fn write_with_reserve(
+    disk: &dyn Disk,
+    kept_bytes: u64,
+    mut write: impl FnMut() -> io::Result<()>,
+) -> io::Result<()> {
     loop {
-        match file.write_at(bytes, offset) {
+        match write() {
             Err(error) if is_no_space(&error) && shrink(disk, kept_bytes).unwrap_or(false) => {
                 coverage::reached(Mark::ReserveReleased);
             }

@@ -22,7 +22,9 @@ use crate::storage::backup::isolation::IsolatedDisk;
 use crate::storage::config::Fsync;
 use crate::storage::dir::files::{create_file, remove_if_exists};
 use crate::storage::dir::log_end::EndFile;
-use crate::storage::dir::reserve::{overwrite_with_reserve, rename_with_reserve, startup_bytes};
+use crate::storage::dir::reserve::{
+    overwrite_with_reserve, rename_with_reserve, startup_bytes, write_with_reserve,
+};
 use crate::storage::error::{IoContext, StoreError, is_no_space, worker_exited_error};
 use crate::storage::format::headers::{
     EndPosition, HEADER_BYTES, MARK_BYTES, MARK_OFFSET, SegmentHeader,
@@ -152,16 +154,14 @@ impl Wal {
         let name = segment_name(info.segment);
         let operation = || format!("write {}", self.disk.describe(&name));
         let mut file = self.disk.open(&name).context(operation)?;
-        let (zeroes, bytes) = (vec![0; CHUNK_BYTES], file.len().context(operation)?);
+        let bytes = file.len().context(operation)?;
         // The mark may refer to the tail, so it must be gone first.
         overwrite_with_reserve(&*self.disk, &mut *file, &[0; MARK_BYTES], MARK_OFFSET, 0)
             .context(operation)?;
         file.sync().await.context(operation)?;
-        let mut at = end;
-        while at < bytes {
-            let chunk = &zeroes[..(bytes - at).min(CHUNK_BYTES as u64) as usize];
-            overwrite_with_reserve(&*self.disk, &mut *file, chunk, at, 0).context(operation)?;
-            at += chunk.len() as u64;
+        for at in (end..bytes).step_by(CHUNK_BYTES) {
+            let len = (bytes - at).min(CHUNK_BYTES as u64);
+            write_with_reserve(&*self.disk, 0, || file.write_zeroes(len, at)).context(operation)?;
         }
         file.sync().await.context(operation)
     }
