@@ -17,6 +17,7 @@ use crate::types::{LogTimeReading, Progress, Role, StateHealth};
 
 /// Number of rejected membership changes that are remembered.
 const REJECTIONS_MAX: usize = 32;
+const SEAL_AWAITED: u8 = 2;
 
 /// Replication status, published for the event loop. The fields are updated independently, except
 /// for the lease and the commit index (see `lease_index`).
@@ -46,6 +47,8 @@ pub struct Status {
     purged_ticket: AtomicU64,
     awaited_voter: AtomicU64,
     saving: AtomicBool,
+    /// 1 while a seal is being synced, [`SEAL_AWAITED`] once the event loop waits for that, or else 0.
+    seal: AtomicU8,
     /// Log time minus the local monotonic clock, in microseconds. It lets any thread compute log
     /// time.
     log_time_offset_us: AtomicI64,
@@ -204,6 +207,18 @@ impl Status {
         self.saving.store(saving, Ordering::Release);
     }
 
+    /// Returns whether the log writer is syncing a seal. If so, `DriverEvent::StatusChanged` follows
+    /// when it has finished.
+    pub fn await_seal(&self) -> bool {
+        let awaited = |seal| (seal > 0).then_some(SEAL_AWAITED);
+        self.seal.try_update(Ordering::AcqRel, Ordering::Acquire, awaited).is_ok()
+    }
+
+    /// Returns whether the event loop waits for this change.
+    pub(crate) fn set_sealing(&self, is_sealing: bool) -> bool {
+        self.seal.swap(is_sealing.into(), Ordering::AcqRel) == SEAL_AWAITED
+    }
+
     /// Returns this node's Raft role.
     pub fn role(&self) -> Role {
         match self.role.load(Ordering::Acquire) {
@@ -330,7 +345,9 @@ impl Status {
 
     /// Returns whether this node and its peers can serve clients.
     pub fn progress(&self) -> Progress {
-        lock(&self.progress).clone()
+        let mut progress = lock(&self.progress).clone();
+        progress.awaits_disk |= self.seal.load(Ordering::Acquire) == SEAL_AWAITED;
+        progress
     }
 
     /// Publishes the progress. Returns whether this node's unavailability has changed.

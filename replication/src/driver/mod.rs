@@ -556,6 +556,11 @@ impl RunningDriver {
             }
             LogEvent::SnapshotsReplaced(snapshot) => self.snapshots_replaced(snapshot),
             LogEvent::SpaceReserved { ticket, fits } => self.on_space_allocated(ticket, fits),
+            LogEvent::Sealing(is_sealing) => {
+                if self.status.set_sealing(is_sealing) {
+                    self.emit(DriverEvent::StatusChanged);
+                }
+            }
             LogEvent::NoSpace => self.set_disk_full(true),
             LogEvent::SpaceAvailable => self.set_disk_full(false),
             LogEvent::SnapshotSaved { meta, compacted_to, free_bytes } => {

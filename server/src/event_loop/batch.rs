@@ -16,8 +16,8 @@ const POLL_DELAY_MAX: Duration = Duration::from_millis(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Departure {
     Now,
-    /// The turn that applies the next entry decides again.
-    AfterApply,
+    /// The turn that follows the sync in progress decides again.
+    AfterSync,
     /// The turn decides again once it has polled the sockets.
     AfterPoll,
 }
@@ -32,6 +32,8 @@ pub(super) struct BatchFacts {
     bytes: usize,
     /// On a sole voter: how far the log and the proposals in flight reach, and how far they are applied.
     sole_voter: Option<(Position, Position)>,
+    /// Whether a sole voter is syncing a seal, which has no position.
+    is_sealing: bool,
     /// Whether the batch has several writes, or this turn has replies, which more writes can follow.
     is_busy: bool,
     may_poll: bool,
@@ -63,8 +65,8 @@ impl Batch {
         // the next sync, and the rest would wait for a third. Later entries do not extend the wait.
         if let Some((sent, applied)) = facts.sole_voter {
             let (index, sequence) = *self.awaited.get_or_insert(sent);
-            if applied.0 < index.min(sent.0) || applied.1 < sequence {
-                return Departure::AfterApply;
+            if facts.is_sealing || applied.0 < index.min(sent.0) || applied.1 < sequence {
+                return Departure::AfterSync;
             }
         }
         let has_grown = std::mem::replace(&mut self.bytes, facts.bytes) < facts.bytes;
@@ -97,10 +99,12 @@ impl EventLoop {
             let applied = (self.machine().applied_index(), proposals.applied_sequence());
             ((replica.status().last_index(), sent_sequence), applied)
         });
+        let is_empty = !proposals.has_waiting() && unsent_bytes.is_none();
         BatchFacts {
-            is_empty: !proposals.has_waiting() && unsent_bytes.is_none(),
+            is_empty,
             bytes: proposals.waiting_bytes() + unsent_bytes.unwrap_or(0),
             sole_voter,
+            is_sealing: !is_empty && sole_voter.is_some() && replica.status().await_seal(),
             is_busy: proposals.waiting_count() + usize::from(has_replies) > 1,
             // Held replies would otherwise leave without the reply to their connection's write.
             may_poll: self.front.clients.count() > 1 && !self.buffers.is_output_held(),
@@ -113,7 +117,7 @@ mod tests {
     use super::*;
 
     fn facts(bytes: usize, sole_voter: Option<(Position, Position)>) -> BatchFacts {
-        BatchFacts { is_empty: false, bytes, sole_voter, is_busy: true, may_poll: true }
+        BatchFacts { bytes, sole_voter, is_busy: true, may_poll: true, ..BatchFacts::default() }
     }
 
     #[test]
@@ -146,8 +150,8 @@ mod tests {
             let facts = BatchFacts { may_poll: false, ..facts(bytes, Some((sent, applied))) };
             batch.departure(&facts, || Duration::ZERO)
         };
-        assert_eq!(departure(1, (5, 3), (4, 2)), Departure::AfterApply);
-        assert_eq!(departure(2, (6, 3), (5, 2)), Departure::AfterApply);
+        assert_eq!(departure(1, (5, 3), (4, 2)), Departure::AfterSync);
+        assert_eq!(departure(2, (6, 3), (5, 2)), Departure::AfterSync);
         assert_eq!(departure(PROPOSAL_BYTES_MAX, (6, 3), (5, 2)), Departure::Now);
         assert_eq!(departure(3, (9, 3), (6, 3)), Departure::Now);
     }

@@ -6,8 +6,8 @@ use steadfast_core::machine::StateMachine;
 use steadfast_server::replica::sandbox::LuaSandbox;
 use steadfast_sim::base::fault_counts::{BATCHES_ABORTED, BATCHES_MOVED, FaultCounts};
 use steadfast_sim::plan::{
-    Copies, Fault, FileClass, InjectedBug, PlannedFault, PlannedRecovery, Remedy, Target, Trigger,
-    WorkloadKind,
+    Copies, CutDirection, CutFrom, Fault, FileClass, InjectedBug, PlannedFault, PlannedRecovery,
+    Remedy, Target, Trigger, WorkloadKind,
 };
 use steadfast_sim::ports::disk::DiskCorruption;
 use steadfast_sim::scenario;
@@ -120,24 +120,33 @@ fn full_cache_is_restored_and_its_flush_is_undone() {
 }
 
 /// Time is simulated, so the durations count syncs. These workloads close no connection, whose cleanup
-/// could take a sync of its own.
+/// could take a sync of its own. While the clients are cut off, the idle log is sealed, and some of the
+/// cuts end during that sync.
 #[test]
 fn write_on_a_single_node_waits_for_at_most_two_syncs() {
     const SYNC_MS: u64 = 100;
     let mut plan = scenario::find("calm").expect("the scenario exists").plan(0);
     plan.header.clocks.truncate(1);
     plan.header.mix.kinds = vec![WorkloadKind::Counters, WorkloadKind::Expiry, WorkloadKind::Locks];
-    (plan.header.clients, plan.header.heal_ms) = (12, 8000);
+    (plan.header.clients, plan.header.heal_ms) = (12, 30_000);
     (plan.header.segment_bytes, plan.header.snapshot_log_bytes) = (1 << 20, 1 << 20);
-    plan.add_fault(1000, 7000, Fault::SlowDisk { node: Target::Node(1), ms: SYNC_MS });
+    let node = Target::Node(1);
+    plan.add_fault(1000, 29_000, Fault::SlowDisk { node, ms: SYNC_MS });
+    let cuts: Vec<_> = (0..12).map(|number| (3000 + 2000 * number, 250 + 25 * number)).collect();
+    for (at, duration) in cuts.iter().copied() {
+        let (direction, from) = (CutDirection::Both, CutFrom::Clients);
+        plan.add_fault(at, duration, Fault::Cut { node, direction, from, held: true });
+    }
     let report = simulate(&plan, None);
     assert_eq!(report.violations, []);
     let (mut idle_since, mut waits_ms) = (BTreeMap::new(), Vec::new());
     for operation in &report.operations {
         let Some(returned) = operation.returned else { continue };
         let is_alone = idle_since.insert(&operation.client, returned) <= Some(operation.invoked);
-        if is_alone && operation.request.name() == b"SET" {
-            waits_ms.push(returned.saturating_sub(operation.invoked).as_millis() as u64);
+        let [from, to] = [operation.invoked, returned].map(|it| it.as_millis() as u64);
+        let is_cut = cuts.iter().any(|(at, duration)| from < at + duration && *at <= to);
+        if is_alone && !is_cut && operation.request.name() == b"SET" {
+            waits_ms.push(to - from);
         }
     }
     waits_ms.retain(|ms| *ms >= SYNC_MS);

@@ -116,6 +116,8 @@ pub enum LogEvent {
         /// The highest completed request number.
         number: u64,
     },
+    /// The writer begins or ends the seal of an idle log. Appends wait for its sync.
+    Sealing(bool),
     /// There is no space for a new segment, so client writes must stop. Submitted appends stay
     /// buffered.
     NoSpace,

@@ -534,7 +534,9 @@ impl LogWriter {
             return self.begin_spare().await;
         }
         if self.needs_seal() && self.last_write + self.seal_policy.delay() <= Instant::now() {
+            self.report(LogEvent::Sealing(true)).await;
             self.seal().await?;
+            self.report(LogEvent::Sealing(false)).await;
         }
         Ok(())
     }

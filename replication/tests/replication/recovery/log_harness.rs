@@ -281,9 +281,12 @@ impl LogHarness {
         self.send(LogRequest::Append { number, entries, hard_state, must_sync: false }).await;
     }
 
-    /// Returns the next event, or `None` if the log writer has stopped.
+    /// Returns the next event that is not about a seal, or `None` if the log writer has stopped.
     pub(crate) async fn event(&mut self) -> Option<LogEvent> {
-        let event = self.events.recv().await;
+        let mut event = self.events.recv().await;
+        while matches!(event, Some(LogEvent::Sealing(_))) {
+            event = self.events.recv().await;
+        }
         match &event {
             Some(LogEvent::Fatal(error)) => self.fatal = Some(error.to_string()),
             Some(LogEvent::Appended { number } | LogEvent::Installed { number, .. })
