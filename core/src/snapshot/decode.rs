@@ -112,9 +112,8 @@ pub struct DumpedKey {
     pub expires_at: Option<u64>,
     /// The byte that marks a lock-like key or a queue, or 0 for any other key.
     pub role: u8,
-    /// Whether the value is a string that is stored compressed, and that `payload` has in Redis's form.
-    pub was_compressed: bool,
-    /// The value or a part of it, depending on `part`.
+    /// The value or a part of it, depending on `part`. A compressed string keeps its frame, which Redis
+    /// can read only after [`rdb::expand_payload`].
     pub payload: Vec<u8>,
     /// How much of the value the payload holds.
     pub part: DumpedPart,
@@ -144,15 +143,7 @@ pub enum DumpedPart {
 impl DumpedKey {
     /// Returns a part that has no key.
     const fn continuation(payload: Vec<u8>, part: DumpedPart) -> Self {
-        Self {
-            db: 0,
-            key: Vec::new(),
-            expires_at: None,
-            role: 0,
-            was_compressed: false,
-            payload,
-            part,
-        }
+        Self { db: 0, key: Vec::new(), expires_at: None, role: 0, payload, part }
     }
 }
 
@@ -182,13 +173,6 @@ impl SnapshotDecoder {
     #[must_use]
     pub const fn with_field_ttl_format(mut self, format: FieldTtlFormat) -> Self {
         self.items.field_ttl_format = format;
-        self
-    }
-
-    /// Sets whether a dump has the frames of compressed strings, which only a load can read.
-    #[must_use]
-    pub const fn with_frames(mut self, keeps_frames: bool) -> Self {
-        self.items.keeps_frames = keeps_frames;
         self
     }
 
@@ -510,7 +494,6 @@ struct ItemSink {
     /// The decoded keys in dump mode. They are returned to the caller instead of being stored.
     dumped: Option<Vec<DumpedKey>>,
     field_ttl_format: FieldTtlFormat,
-    keeps_frames: bool,
     /// In dump mode, the pending jobs.
     jobs: UnwrittenJobs,
     /// Set if the snapshot is from version 0.1.0.
@@ -558,15 +541,7 @@ impl ItemSink {
         let (payload, expires_at) = (header.expect("a list has a header"), self.wall_time(at));
         let elements = list.iter_from(0).flat_map(rdb::parts::element).collect();
         self.dumped.as_mut().expect("only a dump has jobs").extend([
-            DumpedKey {
-                db,
-                key,
-                expires_at,
-                role: 0,
-                was_compressed: false,
-                payload,
-                part: DumpedPart::First,
-            },
+            DumpedKey { db, key, expires_at, role: 0, payload, part: DumpedPart::First },
             DumpedKey::continuation(Vec::new(), DumpedPart::Jobs(jobs.at(ListEnd::Left))),
             DumpedKey::continuation(elements, DumpedPart::Next),
             DumpedKey::continuation(Vec::new(), DumpedPart::Jobs(jobs.at(ListEnd::Right))),
@@ -601,13 +576,9 @@ impl ItemSink {
         let now = PostponedDeadlines::of(&self.state).now_for(field.map_or(NEVER, |(at, _)| at));
         if record.as_ref().is_live(now.time.0) && db != STAGING_DB {
             let role = record.role.map_or(0, KeyRole::byte);
-            let frame = record.as_ref().value.as_frame().filter(|_| !self.keeps_frames);
-            let payload = match frame {
-                Some(frame) => rdb::expand_payload(frame).ok_or(INVALID_VALUE)?,
-                None => rdb::parts::whole(&record.value, now, self.field_ttl_format),
-            };
-            let (key, was_compressed, part) = (key.to_vec(), frame.is_some(), DumpedPart::Whole);
-            dumped.push(DumpedKey { db, key, expires_at, role, was_compressed, payload, part });
+            let payload = rdb::parts::whole(&record.value, now, self.field_ttl_format);
+            let (key, part) = (key.to_vec(), DumpedPart::Whole);
+            dumped.push(DumpedKey { db, key, expires_at, role, payload, part });
         }
         Ok(())
     }
@@ -668,15 +639,7 @@ impl PartialItem {
         for (payload, part) in parts.into_iter().filter(|_| is_visible) {
             let has_key = matches!(part, DumpedPart::First | DumpedPart::Deferred(_));
             let key = if has_key { self.key.clone() } else { Vec::new() };
-            dumped.push(DumpedKey {
-                db: self.db,
-                key,
-                expires_at,
-                role,
-                was_compressed: false,
-                payload,
-                part,
-            });
+            dumped.push(DumpedKey { db: self.db, key, expires_at, role, payload, part });
         }
         true
     }

@@ -7,7 +7,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::Path;
 
-use steadfast_core::rdb::DeferredValue;
+use steadfast_core::rdb::{DeferredValue, expand_payload, frame_of_payload};
 use steadfast_core::snapshot::{DumpedKey, DumpedPart, SnapshotDecoder};
 use steadfast_core::state::State;
 use tempfile::SpooledTempFile;
@@ -76,6 +76,8 @@ pub(crate) struct SnapshotConverter {
     /// Whether `unwritten` refers to `jobs`.
     is_writing_jobs: bool,
     json: JsonKeys,
+    /// See [`ExportOptions::keeps_frames`].
+    keeps_frames: bool,
 }
 
 /// Counts the JSON keys, and decides whether they are written.
@@ -124,6 +126,7 @@ impl SnapshotConverter {
             deferred: None,
             is_writing_jobs: false,
             json: JsonKeys::default(),
+            keeps_frames: false,
         }
     }
 
@@ -166,7 +169,7 @@ impl SnapshotConverter {
     /// Appends about 64 KiB of the RDB file to `out`, or less if more must be decoded first.
     ///
     /// # Errors
-    /// A temporary file fails, or a value needs a newer Redis release.
+    /// A temporary file fails, or a value is damaged or needs a newer Redis release.
     pub(crate) fn step(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
         let end = out.len() + OUTPUT_BYTES;
         while out.len() < end {
@@ -187,7 +190,7 @@ impl SnapshotConverter {
             return Ok(());
         }
         match dumped.part {
-            DumpedPart::Whole | DumpedPart::First => self.write_key(&dumped, out)?,
+            DumpedPart::Whole | DumpedPart::First => self.write_key(dumped, out)?,
             DumpedPart::Next => self.file(out).put(&dumped.payload, out),
             DumpedPart::Job => _ = self.jobs.append(&dumped.payload)?,
             DumpedPart::Jobs(jobs) => (self.unwritten, self.is_writing_jobs) = (jobs.into(), true),
@@ -195,7 +198,7 @@ impl SnapshotConverter {
             DumpedPart::Deferred(value) => {
                 dumped.part = DumpedPart::First;
                 if value.put_header(&mut dumped.payload) {
-                    self.write_key(&dumped, out)?;
+                    self.write_key(dumped, out)?;
                     self.deferred = Some(value);
                 } else {
                     self.unwritten.clear();
@@ -238,8 +241,15 @@ impl SnapshotConverter {
         is_complete
     }
 
-    fn write_key(&mut self, key: &DumpedKey, buffer: &mut Vec<u8>) -> io::Result<()> {
-        let is_written = self.file(buffer).key(key, buffer);
+    /// Strings are expanded only here, because those of a whole section can have 16 times its size.
+    fn write_key(&mut self, mut key: DumpedKey, buffer: &mut Vec<u8>) -> io::Result<()> {
+        let frame = frame_of_payload(&key.payload).filter(|_| !self.keeps_frames);
+        let was_compressed = frame.is_some();
+        if let Some(expanded) = frame.map(expand_payload) {
+            key.payload =
+                expanded.ok_or_else(|| io::Error::other("a compressed string is damaged"))?;
+        }
+        let is_written = self.file(buffer).key(&key, was_compressed, buffer);
         is_written
             .then_some(())
             .ok_or_else(|| io::Error::other("a value needs a newer RDB version"))
@@ -297,7 +307,7 @@ pub fn export_state(
     let mut converter =
         SnapshotConverter::new(RdbFileKind::Backup, compatibility, options.temporary_dir);
     converter.json.are_skipped = options.skips_json;
-    converter.snapshot = converter.snapshot.with_frames(options.keeps_frames);
+    converter.keeps_frames = options.keeps_frames;
     let keys = |converter: &SnapshotConverter| converter.file.as_ref().map_or(0, |file| file.keys);
     let mut written = Ok(());
     steadfast_core::snapshot::encode(machine, &mut |chunk| {

@@ -191,8 +191,8 @@ impl RdbWriter {
     }
 
     /// Writes a key with its whole value or the first part of it. Returns false and writes nothing
-    /// if the value needs `RdbCompatibility::Redis74`.
-    pub fn key(&mut self, key: &DumpedKey, out: &mut Vec<u8>) -> bool {
+    /// if the value needs `RdbCompatibility::Redis74`. A load compresses it again if it `was_compressed`.
+    pub fn key(&mut self, key: &DumpedKey, was_compressed: bool, out: &mut Vec<u8>) -> bool {
         let Some((&kind, value)) = key.payload.split_first() else { return true };
         if kind == HASH_WITH_FIELD_TTL && self.compatibility == RdbCompatibility::Redis70 {
             return false;
@@ -201,7 +201,7 @@ impl RdbWriter {
         if key.role != 0 {
             self.aux_field(ROLE, &[key.role], out);
         }
-        if key.was_compressed {
+        if was_compressed {
             self.aux_field(COMPRESSED, b"", out);
         }
         // The checksum is fastest on long input.

@@ -7,7 +7,7 @@ use steadfast_core::base::xxh3::xxh3_128_with_seed;
 use steadfast_core::commands::lookup;
 use steadfast_core::entry::{self, Call};
 use steadfast_core::level_1;
-use steadfast_core::spec::{Categories, Keys};
+use steadfast_core::spec::Categories;
 use steadfast_core::state::Replicated;
 use steadfast_core::state::settings::Compression;
 use steadfast_core::txn::Handler;
@@ -104,7 +104,6 @@ fn may_store_string(call: &Call<'_>) -> bool {
     call.arguments().next().and_then(lookup).is_some_and(|spec| {
         spec.categories.contains(Categories::STRING | Categories::WRITE)
             || matches!(spec.handler, Handler::Script { .. })
-            || matches!(spec.keys, Keys::Fenced { .. })
     })
 }
 
