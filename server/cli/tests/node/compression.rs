@@ -4,8 +4,9 @@ use std::fs;
 use std::ops::Range;
 
 use crate::golden::{copy, golden_dir};
-use crate::harness::{TempDir, steadfast};
+use crate::harness::{TempDir, query, steadfast};
 use crate::loader::{Site, connect, tool};
+use crate::reference::Redis;
 
 const CACHE: [&str; 4] = ["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"];
 
@@ -36,6 +37,11 @@ fn contents(site: &Site) -> Vec<usize> {
     let values: Vec<Vec<u8>> = redis::cmd("MGET").arg(&keys).query(&mut client).expect("it works");
     assert!(keys.iter().zip(values).all(|(key, found)| found == value(*key)));
     keys
+}
+
+fn run_on_directory(site: &Site, args: &[&str]) -> String {
+    let output = steadfast(args).arg("--dir").arg(site.dir.path()).output().expect("it runs");
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 fn full_cache() -> (Site, Vec<usize>) {
@@ -96,26 +102,31 @@ fn load_compresses_other_strings_only_for_a_cache() {
 }
 
 #[test]
-fn undo_and_export_follow_a_full_cache() {
+fn undo_and_history_follow_a_full_cache() {
     let (site, keys) = full_cache();
-    let expanded = site.number("used_memory") + site.number("compression_saved_memory");
     site.run("FLUSHALL; CONFIG SET maxmemory 4200kb");
     site.undo(0);
     assert!(contents(&site) == keys);
 
     let newest = keys[keys.len() - 2].to_string();
-    let run = |args: &[&str]| {
-        let output = steadfast(args).arg("--dir").arg(site.dir.path()).output().expect("it runs");
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
-    };
-    let history = run(&["history", "key", &newest]);
+    let history = run_on_directory(&site, &["history", "key", &newest]);
     assert!(history.contains(r#""3600" "{\"id\":0,"#), "{history}");
-    let file = site.dir.path().join("export.rdb");
-    let text = run(&["export", &file.to_string_lossy(), "--to", "before-flush"]);
-    assert!(
-        text.contains(&format!("Redis will need at least {} MB", expanded.div_ceil(1_000_000))),
-        "{text}"
-    );
+}
+
+#[test]
+#[ignore = "needs a real Redis"]
+fn redis_keeps_an_export_in_the_memory_that_it_names() {
+    let ((site, keys), dir) = (full_cache(), TempDir::new());
+    let file = dir.path().join("dump.rdb").display().to_string();
+    let text = run_on_directory(&site, &["export", &file]);
+    assert!(text.contains("add `--to latest`"), "{text}");
+    let text = run_on_directory(&site, &["export", &file, "--to", "latest"]);
+    let limit = text.split([' ', ',']).find(|word| word.ends_with("mb")).expect(&text);
+    let flags = ["--maxmemory", limit, "--maxmemory-policy", "allkeys-lru"];
+    let redis = Redis::start("STEADFAST_REDIS", &dir, &flags);
+    let mut client = redis.client();
+    assert_eq!(query(&mut client, "SET first write"), "OK");
+    assert_eq!(query(&mut client, "DBSIZE"), (keys.len() + 1).to_string());
 }
 
 #[test]

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use indicatif::HumanBytes;
 use steadfast_core::machine::StateMachine;
 use steadfast_ops::history::{HistoryError, Point};
 use steadfast_replication::storage::{StoreError, dry_run_recovery};
 use steadfast_replication::types::DigestError;
-use steadfast_server::os::FileDisk;
+use steadfast_server::os::{DirectoryError, FileDisk};
 use steadfast_server::private_files::{create_private_file, rename_durably, with_suffix};
 use steadfast_server::redis_format::{ExportOptions, ExportedKeys, RdbCompatibility, export_state};
 use thiserror::Error;
@@ -25,6 +26,9 @@ use crate::signals::on_stop_signal;
 
 /// The default of Redis's setting `databases`.
 const REDIS_DATABASES: usize = 16;
+/// What an empty Redis uses, and what it may need for a key beyond this server's charge.
+const REDIS_BASE_BYTES: u64 = 2 << 20;
+const REDIS_KEY_BYTES: u64 = 64;
 
 /// Flags of `steadfast export`.
 #[derive(Debug, Clone, Args)]
@@ -35,8 +39,8 @@ pub(crate) struct ExportArgs {
     /// The source. Without --to, the node must be stopped.
     #[command(flatten)]
     pub(crate) dir: DirArgs,
-    /// Export the state at this point of the history: `10m`, `before-flush`, the index of an entry,
-    /// or an RFC 3339 time. The node may be running; without this flag, it must be stopped.
+    /// Export the state at this point of the history: `latest`, `10m`, `before-flush`, the index of
+    /// an entry, or an RFC 3339 time. The node may be running; without this flag, it must be stopped.
     #[arg(long, value_name = "POINT", value_parser = parse_point)]
     to: Option<Point>,
     /// Leave out JSON keys, so that a Redis without the JSON module can load the file.
@@ -67,6 +71,8 @@ impl ExportArgs {
 enum ExportError {
     #[error("{} already exists and was not changed. Choose another file name.", .0.display())]
     FileExists(PathBuf),
+    #[error("a node is running on {}. Nothing was written. Stop it, or add `--to latest`.", .0.display())]
+    Running(PathBuf),
     #[error(transparent)]
     Replay(#[from] ReplayError),
     #[error("{0}.")]
@@ -134,12 +140,13 @@ fn summary(machine: &StateMachine, args: &ExportArgs, keys: ExportedKeys, note: 
     let mut lines =
         vec![format!("wrote {written} keys to {file}, for {server} and later{module}{note}")];
     if let saved @ 1.. = machine.memory_stats().saved_bytes {
-        let megabytes = |bytes: u64| bytes.div_ceil(1_000_000);
+        // Redis's allocator rounds each string up, by at most a quarter.
+        let data = (machine.used_bytes() + saved) * 5 / 4;
         lines.push(format!(
-            "note: Redis will need at least {} MB of memory for these keys. They take {} MB here, \
-             because strings are compressed",
-            megabytes(machine.used_bytes() + saved),
-            megabytes(machine.used_bytes())
+            "note: give Redis a `maxmemory` of {}mb, or it may evict keys or refuse writes. The \
+             keys take only {} here, because strings are compressed",
+            (REDIS_BASE_BYTES + data + written * REDIS_KEY_BYTES).div_ceil(1 << 20),
+            HumanBytes(machine.used_bytes())
         ));
     }
     if compatibility == RdbCompatibility::Redis74 {
@@ -170,7 +177,12 @@ fn summary(machine: &StateMachine, args: &ExportArgs, keys: ExportedKeys, note: 
 /// later entries is safe, because no client has been told that they were not applied.
 fn load_state(dir: &Path) -> Result<(StateMachine, String), ExportError> {
     replay::check_import_finished(dir)?;
-    let mut log = replay::open(dir)?;
+    let mut log = match replay::open(dir) {
+        Err(ReplayError::Directory(DirectoryError::Locked(_))) => {
+            return Err(ExportError::Running(dir.into()));
+        }
+        opened => opened?,
+    };
     if !log.is_complete() {
         // An incomplete log is not necessarily damaged. A node can start after a torn final write,
         // or from a copy of a running node's directory.
@@ -197,8 +209,8 @@ fn load_state(dir: &Path) -> Result<(StateMachine, String), ExportError> {
     past::note_shard(machine.shard());
     let note = if log.voters().ids().count() > 1 {
         format!(
-            ". This is one member's log, up to entry {end}; other members may have later writes. \
-             To include all acknowledged writes, run `steadfast recover` on the directories of a \
+            ". This is one member's log, up to entry {end}; other members may have later writes, \
+             unless this one has answered a read after the last write. To include those, run `steadfast recover` on the directories of a \
              majority and export the result"
         )
     } else {
