@@ -101,6 +101,22 @@ fn output_that_does_not_fit_is_not_buffered() {
     assert!((1..7).contains(&received), "{received} copies were buffered");
 }
 
+/// The replies arrive before the client could read any, and the writes have been applied by then.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux can spill")]
+fn pipelined_writes_keep_replies_that_exceed_the_budget() {
+    let dir = TempDir::new();
+    let node = start(&dir, &["--request-timeout", "60m"]);
+    let mut client = node.client();
+    fill(&mut client);
+    assert_eq!(query(&mut client, "SETRANGE s 39999 x"), "40000");
+    for (commands, count) in [("GETEX s EX 999\r\n", 450), ("GET s\r\nEXPIRE s 999\r\n", 900)] {
+        client.send_raw(commands.repeat(450).as_bytes()).expect("send request");
+        let replies = (0..count).map(|_| client.receive().expect("the connection is open"));
+        assert_eq!(replies.filter(|it| matches!(it, Reply::Bulk(_))).count(), 450);
+    }
+}
+
 /// Subscribers that stop reading are disconnected before they reach their own output limit. The
 /// publisher and a subscriber that keeps reading are not affected.
 #[test]

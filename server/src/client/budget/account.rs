@@ -326,15 +326,18 @@ impl Account {
         self.try_reclaim(extra, self.output() + extra)
     }
 
-    /// Like [`Self::claim`], for the reply to a write. That reply may be the only copy of a job, so it
-    /// can exceed the budget as far as a large deletion can, unless the client is behind in reading.
+    /// Like [`Self::claim`], for the reply to a write.
     pub(crate) fn claim_reply(&self, extra: usize) -> bool {
+        self.fits_reply(extra) || self.claim(extra)
+    }
+
+    /// The reply to a write may be the only copy of a job, and those of a pipeline arrive together. They
+    /// can therefore exceed the budget as far as a large deletion can, unless the client has stopped reading.
+    pub(crate) fn fits_reply(&self, extra: usize) -> bool {
         let budget = &self.budget;
-        let may_exceed = !self.is_unauthenticated()
-            && self.output() < budget.guaranteed / 8
-            && self.output_stall().is_zero();
-        may_exceed && budget.used() + extra <= budget.own_limit() + budget.spill_bytes_max
-            || self.claim(extra)
+        !self.is_unauthenticated()
+            && self.output_stall() <= budget.stall_timeout.get()
+            && budget.used() + extra <= budget.own_limit() + budget.spill_bytes_max
     }
 
     /// Returns true if a client with a backlog of push messages may allocate `extra` more bytes of

@@ -270,9 +270,11 @@ impl Budget {
         if bytes as usize > self.data_peak.get() {
             self.set_data_peak(bytes as usize);
             let mut excess = (self.used() - self.queue_bytes.get()).saturating_sub(self.limit());
-            // The leader needs some time to react when the data refills the room of a large request.
-            if excess > 0 && self.data_min.get().is_some() && self.held_bytes() > 0 {
-                excess = excess.saturating_sub(self.guaranteed.max(self.spill_bytes_max));
+            // The replies to writes may exceed the limit. The leader also needs some time to react when
+            // the data refills the room of a large request.
+            if excess > 0 && self.held_bytes() > 0 {
+                let refilled = self.data_min.get().map_or(0, |_| self.guaranteed);
+                excess = excess.saturating_sub(refilled.max(self.spill_bytes_max));
             }
             if excess > 0 {
                 evict(self.largest(|client| client.account.total()), excess);

@@ -7,7 +7,7 @@ use steadfast_core::base::reply::Reply;
 
 use super::{QueueFlags, ReplyQueue};
 use crate::client::READ_BYTES;
-use crate::client::budget::{MemoryDecision, MemoryRequest};
+use crate::client::budget::{Account, MemoryDecision, MemoryRequest};
 use crate::config::limits::OutputLimit;
 use crate::errors;
 use crate::resp::{Protocol, encode, encoded_bytes_max};
@@ -231,7 +231,7 @@ impl ReplyQueue {
                 && self.account.claim(missing_capacity);
         if fits {
             if missing_capacity > 0 {
-                self.grow(bytes);
+                self.grow(bytes, Account::fits_read);
             }
             encode(message, protocol, &mut self.output);
         }
@@ -293,7 +293,7 @@ impl ReplyQueue {
         let is_free = is_small(reply, bytes) || self.output.len() + bytes <= FREE_OUTPUT_BYTES;
         let fits = is_free || self.account.fits_read(self.missing_capacity(bytes));
         if fits {
-            self.grow(bytes);
+            self.grow(bytes, Account::fits_read);
         }
         fits
     }
@@ -302,17 +302,18 @@ impl ReplyQueue {
     fn grow_for_write(&mut self, bytes: usize, is_free: bool) -> bool {
         let fits = is_free || self.account.claim_reply(self.missing_capacity(bytes));
         if fits {
-            self.grow(bytes);
+            self.grow(bytes, Account::fits_reply);
         }
         fits
     }
 
-    /// Grows the buffer to make space for `bytes` additional bytes, which the budget has granted.
+    /// Grows the buffer to make space for `bytes` additional bytes, which the budget has granted. It gets
+    /// spare capacity if that `fits` too.
     #[cold]
-    fn grow(&mut self, bytes: usize) {
+    fn grow(&mut self, bytes: usize, fits: fn(&Account, usize) -> bool) {
         let (missing_capacity, capacity) = (self.missing_capacity(bytes), self.output.capacity());
         let step = capacity.min(LARGE_BUFFER_BYTES.max(capacity / 8));
-        let extra = if step > missing_capacity && self.account.fits_read(step) {
+        let extra = if step > missing_capacity && fits(&self.account, step) {
             step
         } else {
             missing_capacity
