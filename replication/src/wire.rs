@@ -88,6 +88,11 @@ impl ConfChange {
         Self::decode(payload).ok().filter(|change| change.to_raft().is_some())
     }
 
+    /// Returns whether the change begins joint consensus.
+    pub(crate) const fn enters_joint(&self) -> bool {
+        self.transition != eraftpb::ConfChangeTransition::Auto as i32 || self.changes.len() > 1
+    }
+
     /// Converts to the raft-rs type. Returns `None` for an unknown enum value.
     pub(crate) fn to_raft(&self) -> Option<eraftpb::ConfChangeV2> {
         use eraftpb::{ConfChangeTransition as Transition, ConfChangeType as Type};

@@ -95,6 +95,8 @@ pub(crate) enum FatalError {
 enum Shutdown {
     #[default]
     None,
+    /// Like `Finishing`, until the cluster removes the node.
+    Leaving,
     /// The event loop begins the shutdown in its next turn.
     Requested,
     /// Until this time, open connections can still run the commands that do not block.
@@ -173,9 +175,15 @@ impl Lifecycle {
 
     /// Records a SHUTDOWN command or a signal.
     pub(crate) fn request_shutdown(&mut self) {
-        if self.shutdown == Shutdown::None {
+        if matches!(self.shutdown, Shutdown::None | Shutdown::Leaving) {
             self.shutdown = Shutdown::Requested;
         }
+    }
+
+    /// Records that the cluster is about to remove this node.
+    pub(crate) fn begin_leaving(&mut self) {
+        assert!(!self.is_stopping(), "a shutdown has the same effect");
+        self.shutdown = Shutdown::Leaving;
     }
 
     /// Returns whether a shutdown has been requested, and has not taken its first step.

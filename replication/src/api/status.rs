@@ -56,6 +56,7 @@ pub struct Status {
     log_time_slack_ms: AtomicU64,
     wall_offset_ms: AtomicI64,
     sole_voter: AtomicBool,
+    leaving: AtomicBool,
     rejoining: AtomicBool,
     level: AtomicU32,
     disk_scrub_rounds: AtomicU64,
@@ -257,6 +258,15 @@ impl Status {
     /// Sets whether this node is a quorum by itself.
     pub fn set_sole_voter(&self, sole: bool) {
         self.sole_voter.store(sole, Ordering::Release);
+    }
+
+    /// Whether the removal of this node is committed, and takes effect soon.
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_leaving(&self, is_leaving: bool) {
+        self.leaving.store(is_leaving, Ordering::Release);
     }
 
     /// Whether this node has lost its log and has not yet recovered all entries that it may have

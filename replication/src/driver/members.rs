@@ -403,6 +403,7 @@ impl RunningDriver {
             MemberInfo { id, host, port, is_voter }
         });
         self.status.set_members(known.collect(), self.member_list.former_ids().collect());
+        self.status.set_leaving(durable.leaving().any(|id| id == local_id));
         // Report voters to peers only if they come from the local log, not from the list received
         // when joining.
         let is_same_version = durable.member_list.version() == self.member_list.version();

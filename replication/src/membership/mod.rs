@@ -83,6 +83,12 @@ impl Membership {
         !self.outgoing.is_empty()
     }
 
+    /// Returns the voters that the end of joint consensus will remove.
+    pub(crate) fn leaving(&self) -> impl Iterator<Item = u64> {
+        let stays = |id: &u64| self.voters.contains(id) || self.learners_next.contains(id);
+        self.outgoing.iter().copied().filter(move |id| !stays(id))
+    }
+
     /// Returns whether the given node is the only member.
     pub fn is_sole_member(&self, node_id: u64) -> bool {
         self.voters == [node_id] && self.learners.is_empty() && !self.is_joint()

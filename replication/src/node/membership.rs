@@ -5,8 +5,12 @@
 //! node, uses joint consensus. A change takes effect when its entry is committed, at the same index
 //! on every node. Raft may fail to leave joint consensus automatically after a leader change, so
 //! the current leader proposes the exit explicitly.
+//!
+//! The removal of a voter uses joint consensus too, because that tells the node in advance. It stops
+//! handing out jobs, and can still write while its workers record those that they have.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use raft::eraftpb::{self, ConfChangeTransition, ConfChangeType};
 use steadfast_base::canary::{Canary, is_injected};
@@ -47,6 +51,8 @@ pub(super) struct ChangeTracker {
     /// For each responsive learner: the commit index that it must reach, and the tick at which the
     /// round started.
     catch_up_rounds: BTreeMap<u64, (u64, u64)>,
+    /// For how long this leader has kept joint consensus for a voter that is leaving.
+    notice: Duration,
 }
 
 /// The result of an attempt to start a change.
@@ -61,11 +67,14 @@ enum Start {
 /// The maximum number of pending changes, and the number of election timeouts that each may wait.
 const PENDING_CHANGES_MAX: usize = 16;
 const PENDING_CHANGE_TIMEOUTS: u64 = 10;
+/// The longest time for which a leaving voter stays a member. Later changes wait meanwhile.
+const NOTICE_MAX: Duration = Duration::from_secs(4);
 
 impl ChangeTracker {
     /// Clears the leader's state. Returns the entries that were deferred.
     pub(super) fn step_down(&mut self) -> Vec<eraftpb::Entry> {
         self.catch_up_rounds.clear();
+        self.notice = Duration::ZERO;
         std::mem::take(&mut self.deferred_entries)
     }
 
@@ -122,7 +131,11 @@ impl ChangeTracker {
             return false;
         }
         if raft.membership().is_joint() {
-            if propose_change(raft, &[], &[]).is_ok() {
+            self.notice += raft.config().tick;
+            let is_awaited = self.notice <= (raft.config().session_time / 20).min(NOTICE_MAX)
+                && raft.membership().leaving().any(|id| peers.has_responded_recently(raft, id));
+            if !is_awaited && propose_change(raft, &[], &[]).is_ok() {
+                self.notice = Duration::ZERO;
                 coverage::reached(Mark::JointConsensusEnded);
             }
             return false;
@@ -303,8 +316,11 @@ pub(super) fn propose_change(
 ) -> Result<(), ChangeError> {
     // When several members change at once, the old and new majorities might not overlap, so
     // joint consensus is required.
-    let transition = match changes.len() {
-        0 | 1 => ConfChangeTransition::Auto,
+    let transition = match changes {
+        [(ConfChangeType::RemoveNode, id)] if raft.membership().voters.contains(id) => {
+            ConfChangeTransition::Explicit
+        }
+        [] | [_] => ConfChangeTransition::Auto,
         _ => ConfChangeTransition::Explicit,
     };
     let context = membership::encode_updates(updates);
@@ -334,7 +350,7 @@ fn removes_leader(raft: &Consensus, entry: &eraftpb::Entry) -> bool {
         single.node_id == own_id && single.change_type == ConfChangeType::RemoveNode as i32
     };
     let change = ConfChange::from_bytes(entry.data.clone());
-    change.is_some_and(|change| change.changes.len() == 1 && change.changes.iter().any(removes))
+    change.is_some_and(|change| !change.enters_joint() && change.changes.iter().any(removes))
 }
 
 /// Applies a committed membership change.

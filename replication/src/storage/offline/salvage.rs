@@ -323,8 +323,7 @@ fn flatten<I: IntoIterator, E>(items: Result<I, E>) -> impl Iterator<Item = Resu
     items.into_iter().flatten().map(Ok).chain(error.map(Err))
 }
 
-/// Returns the voters after a membership change. As in `propose_change`, a change that
-/// affects several members enters joint consensus, and an empty change leaves joint consensus.
+/// Returns the voters after a membership change. An empty change leaves joint consensus.
 /// Returns an empty set if the change cannot be decoded.
 fn after_change(before: VoterSet, entry: &LogEntry) -> VoterSet {
     let Some(change) = ConfChange::from_bytes(entry.payload.clone()) else {
@@ -338,6 +337,6 @@ fn after_change(before: VoterSet, entry: &LogEntry) -> VoterSet {
             voters.remove(&single.node_id);
         }
     }
-    let outgoing = if change.changes.len() > 1 { before.voters } else { Vec::new() };
+    let outgoing = if change.enters_joint() { before.voters } else { Vec::new() };
     VoterSet { version: entry.index, voters: voters.into_iter().collect(), outgoing }
 }

@@ -36,6 +36,21 @@ fn job_for_a_worker_that_has_left_a_paused_follower_returns() {
     assert_eq!(query(&mut producer, "KEYS *"), "[]");
 }
 
+/// Celery records a job after the pop, on another connection, and drops the job if that fails.
+#[test]
+fn worker_can_record_its_job_on_a_node_that_is_being_removed() {
+    let mut cluster = Cluster::start(&["--request-timeout", "40s"]);
+    let (leader, at) = (cluster.leader(), (cluster.leader() + 1) % 3);
+    let mut worker = blocked_client(&cluster.nodes[at], "BRPOP q 0", 1);
+    let (mut recorder, mut operator) = (cluster.nodes[at].client(), cluster.nodes[leader].client());
+    query(&mut operator, &format!("RAFT REMOVE {}", at + 1));
+    worker.assert_closed();
+    assert_eq!(query(&mut recorder, "HSET unacked tag job"), "1");
+    recorder.assert_closed_by(&["BRPOP", "q", "0"]);
+    assert_eq!(cluster.nodes[at].exit_code(), Some(3));
+    assert_eq!(query(&mut operator, "HGET unacked tag"), "job");
+}
+
 #[test]
 fn job_returns_if_its_reply_stays_incomplete() {
     let endings: [fn(&mut Node, Client); 3] = [
