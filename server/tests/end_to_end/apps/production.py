@@ -83,7 +83,7 @@ def celery_worker():
     from kombu.transport.redis import Transport
 
     def log_and_deliver(transport, message, queue, deliver=Transport._deliver):
-        print("Celery has read", message.get("headers", {}).get("id"), flush=True)
+        print(f"Celery has read {message.get('headers', {}).get('id')}", flush=True)  # Celery logs each argument on its own line
         deliver(transport, message, queue)
 
     # Celery's own line about a task follows its write to `unacked`, which can fail.
