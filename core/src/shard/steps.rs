@@ -168,7 +168,7 @@ impl MoveFailure {
             }
             Self::Invalid => {
                 "the slots have data that cannot be decoded; they were not moved. Run the same \
-                 release on all shards"
+                 release on all shards, and finalize the upgrade on each"
             }
             Self::OtherFunctions => {
                 "the two shards have different function libraries; the slots were not moved. Load \

@@ -78,7 +78,7 @@ pub(super) fn start_initial_import(
     );
     if let Some((other, at)) = &files.ignored {
         tracing::warn!(
-            "{} is ignored because it is older: it was written at {}, and the imported data at {}",
+            "{} is ignored because it is not newer: it was written at {}, and the imported data at {}",
             other.display(),
             format_date(*at),
             format_date(files.written_at())
