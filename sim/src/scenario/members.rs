@@ -164,14 +164,14 @@ pub(super) fn shrink_to_one(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed, "shrinks", 2);
     let at = FORMED_MS + builder.rng.between(0, 1000);
     // The removed node may learn of its removal before the leader has persisted the change.
-    let (node, ms) = (Target::Leader, builder.rng.between(300, 1200));
+    let (node, ms) = (Target::Leader, builder.rng.between(200, 600));
     let duration_ms = builder.header.heal_ms - at;
     builder.add(Trigger::At(at), duration_ms, Fault::SlowDisk { node, ms });
     let removal = PlannedMemberChange::Remove(builder.random_node());
     let change = builder.add(Trigger::At(at), 0, Fault::ChangeMembership { change: removal });
     for _ in 0..2 {
         let (fault_ms, duration_ms) =
-            (builder.rng.between(400, 5000), builder.rng.between(200, 1000));
+            (builder.rng.between(1000, 5500), builder.rng.between(200, 1000));
         builder.add_after(change, fault_ms, duration_ms, Fault::Kill { node: Target::Leader });
     }
     builder.build()

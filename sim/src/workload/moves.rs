@@ -24,7 +24,7 @@ use crate::plan::{LAST_SLOT, PlanHeader, WorkloadKind, shard_name};
 /// The slots of a move are those of some of this many latest requests.
 const RECENT_REQUESTS: usize = 40;
 /// How often the operator raises the fencing tokens of a shard before a recovery, and by how much. The
-/// sum stays below the margin that the successor of a lost shard adds (known problem `lost-shard`).
+/// sum stays below the margin that the successor of a lost shard adds.
 const FLOORS_MAX: u64 = 9;
 const FLOOR_STEP: u64 = REVISION_MARGIN / 12;
 
