@@ -202,7 +202,7 @@ impl Lifecycle {
     }
 
     /// Returns whether the node refuses new connections and blocking commands, because it is
-    /// shutting down or has failed.
+    /// shutting down, is being removed or has failed.
     pub(crate) fn is_stopping(&self) -> bool {
         self.shutdown != Shutdown::None
     }

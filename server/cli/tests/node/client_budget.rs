@@ -117,6 +117,21 @@ fn pipelined_writes_keep_replies_that_exceed_the_budget() {
     }
 }
 
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux can spill")]
+fn replies_beyond_the_budget_leave_it_to_the_other_clients() {
+    let dir = TempDir::new();
+    let node = start(&dir, &["--request-timeout", "60m"]);
+    let (mut client, mut other) = (node.client(), node.client());
+    fill(&mut client);
+    assert_eq!(query(&mut client, "SETRANGE s 39999 x"), "40000");
+    client.send_raw("GETEX s EX 999\r\n".repeat(550).as_bytes()).expect("send request");
+    assert!(matches!(client.receive(), Ok(Reply::Bulk(_))));
+    assert_eq!(query(&mut other, &format!("WATCH {}", "k".repeat(1000))), "OK");
+    assert!(matches!(other.call(&["GET", "0"]), Ok(Reply::Bulk(_))));
+    assert!((1..550).all(|_| matches!(client.receive(), Ok(Reply::Bulk(_)))));
+}
+
 /// Subscribers that stop reading are disconnected before they reach their own output limit. The
 /// publisher and a subscriber that keeps reading are not affected.
 #[test]

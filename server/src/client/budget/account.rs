@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::uploads::UploadProgress;
-use super::{Budget, InputClass, Pool};
+use super::{Budget, EVICTABLE_BYTES_MIN, InputClass, Pool};
 use crate::client::READ_BYTES;
 
 /// An allocation that a client is waiting for.
@@ -59,6 +59,8 @@ pub(crate) struct Account {
     input: Cell<usize>,
     /// Replies, and commands that are awaiting a reply.
     output: Cell<usize>,
+    /// The part of `output` that is in [`Budget::reply_excess`], once replies have exceeded the budget.
+    excess: Cell<Option<usize>>,
     /// The memory charged for the open transaction, the watched keys and the client's names, or for
     /// a dump in progress.
     session: Cell<usize>,
@@ -103,6 +105,7 @@ impl Account {
             connection: Cell::new(0),
             input: Cell::new(0),
             output: Cell::new(0),
+            excess: Cell::new(None),
             session: Cell::new(0),
             queued: Cell::new(0),
             queued_at: Cell::default(),
@@ -189,7 +192,8 @@ impl Account {
         budget
             .connection_bytes
             .set(others.expect("the cost of each open connection is part of the total"));
-        for part in [&self.connection, &self.output, &self.session, &self.granted] {
+        self.set_output(0);
+        for part in [&self.connection, &self.session, &self.granted] {
             self.recharge(part, 0);
         }
         budget.unauthenticated.remove(self.ip.get(), self.id);
@@ -313,6 +317,24 @@ impl Account {
     #[inline]
     pub(crate) fn set_output(&self, bytes: usize) {
         self.recharge(&self.output, bytes);
+        if self.excess.get().is_some() {
+            self.update_excess();
+        }
+    }
+
+    /// The exemption ends when the output has been sent, or the client has stopped reading.
+    #[cold]
+    fn update_excess(&self) {
+        let budget = &self.budget;
+        let others = budget.reply_excess.get() - self.excess.get().unwrap_or(0);
+        let own = (self.output() >= EVICTABLE_BYTES_MIN && self.is_reading())
+            .then(|| self.output().min(budget.spill_bytes_max - others));
+        self.excess.set(own);
+        budget.reply_excess.set(others + own.unwrap_or(0));
+    }
+
+    fn is_reading(&self) -> bool {
+        self.output_stall() <= self.budget.stall_timeout.get()
     }
 
     /// Returns true if a read reply may allocate `extra` more bytes without waiting.
@@ -328,16 +350,20 @@ impl Account {
 
     /// Like [`Self::claim`], for the reply to a write.
     pub(crate) fn claim_reply(&self, extra: usize) -> bool {
-        self.fits_reply(extra) || self.claim(extra)
+        self.grant_reply(extra) || self.claim(extra)
     }
 
     /// The reply to a write may be the only copy of a job, and those of a pipeline arrive together. They
     /// can therefore exceed the budget as far as a large deletion can, unless the client has stopped reading.
-    pub(crate) fn fits_reply(&self, extra: usize) -> bool {
+    pub(crate) fn grant_reply(&self, extra: usize) -> bool {
         let budget = &self.budget;
-        !self.is_unauthenticated()
-            && self.output_stall() <= budget.stall_timeout.get()
-            && budget.used() + extra <= budget.own_limit() + budget.spill_bytes_max
+        let fits = !self.is_unauthenticated()
+            && self.is_reading()
+            && budget.charged() + extra <= budget.own_limit() + budget.spill_bytes_max;
+        if fits && budget.used() + extra > budget.usable() {
+            self.excess.update(|excess| excess.or(Some(0)));
+        }
+        fits
     }
 
     /// Returns true if a client with a backlog of push messages may allocate `extra` more bytes of
@@ -433,6 +459,7 @@ impl Account {
     /// Adds `elapsed` to the time for which the client has not read, or resets it for `None`.
     pub(super) fn sample_output(&self, elapsed: Option<Duration>) {
         self.output_stall.update(|stall| elapsed.map_or(Duration::ZERO, |elapsed| stall + elapsed));
+        self.set_output(self.output());
     }
 
     pub(super) fn output_stall(&self) -> Duration {

@@ -21,7 +21,7 @@ impl Budget {
 
     /// Updates [`Self::demand`]. This can visit every client.
     pub(crate) fn measure_demand(&self) {
-        let is_relevant = self.has_waiters() || self.used() > self.guaranteed / 4;
+        let is_relevant = self.has_waiters() || self.charged() > self.guaranteed / 4;
         self.demand.set(if is_relevant && self.data_min.get().is_some() {
             Demand { wanted: self.wanted_bytes().unwrap_or(0), held: self.held_bytes() }
         } else {
@@ -82,7 +82,7 @@ impl Budget {
         let shared: usize = shared.iter().map(|bytes| bytes.get()).sum();
         // Output is soon sent, or else its client is disconnected.
         let own_output = waiters.iter().map(|(client, _)| client.account.output()).max()?;
-        let others = self.used().saturating_sub(buffers + self.sum_of(Account::output));
+        let others = self.charged().saturating_sub(buffers + self.sum_of(Account::output));
         let others =
             others.min(shared.saturating_sub(self.unauthenticated_bytes()) + self.guaranteed / 2);
         Some(needed + own_output + others)

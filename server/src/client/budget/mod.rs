@@ -60,6 +60,9 @@ pub(crate) struct Budget {
     is_room_reserved: Cell<bool>,
     /// How far clients that make progress may exceed the budget instead of being disconnected.
     spill_bytes_max: usize,
+    /// The output that is within that allowance. It does not count as used, or the other clients would
+    /// wait for it, or have its client disconnected.
+    reply_excess: Cell<usize>,
     /// The part of `limit` that was added for a large deletion.
     deletion_bytes: Cell<usize>,
     limit: Cell<usize>,
@@ -159,7 +162,7 @@ impl Budget {
     /// proposals, because the state machine accounts for them.
     pub(crate) fn borrowed(&self) -> u64 {
         let own = self.guaranteed + self.deletion_bytes.get();
-        (self.used() - self.queue_bytes.get()).saturating_sub(own) as u64
+        (self.charged() - self.queue_bytes.get()).saturating_sub(own) as u64
     }
 
     /// Returns the maximum size of one request or read reply without evicting keys.
@@ -381,7 +384,7 @@ impl Budget {
     /// Returns true if the used memory equals the sum of all charges. Visits every client, so use
     /// it only in debug assertions.
     pub(crate) fn is_balanced(&self) -> bool {
-        self.used() + self.unauthenticated_bytes()
+        self.charged() + self.unauthenticated_bytes()
             == self.sum_of(Account::charged)
                 + self.queue_bytes.get()
                 + self.tracking_bytes.get()
@@ -517,8 +520,13 @@ impl Budget {
     }
 
     #[inline]
-    fn used(&self) -> usize {
+    fn charged(&self) -> usize {
         self.pool(Pool::Budget).get()
+    }
+
+    #[inline]
+    fn used(&self) -> usize {
+        self.charged() - self.reply_excess.get()
     }
 
     /// Sets one charge in `pool` to a new size.

@@ -116,7 +116,7 @@ impl Budget {
         let now = self.clock.get() + elapsed;
         self.clock.set(now);
         self.stall_timeout.set(timeout);
-        if self.has_waiters() || self.used() > self.limit() / 8 {
+        if self.has_waiters() || self.charged() > self.limit() / 8 {
             self.clients
                 .borrow()
                 .values()

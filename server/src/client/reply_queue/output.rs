@@ -302,7 +302,7 @@ impl ReplyQueue {
     fn grow_for_write(&mut self, bytes: usize, is_free: bool) -> bool {
         let fits = is_free || self.account.claim_reply(self.missing_capacity(bytes));
         if fits {
-            self.grow(bytes, Account::fits_reply);
+            self.grow(bytes, Account::grant_reply);
         }
         fits
     }
