@@ -95,8 +95,6 @@ pub(crate) enum FatalError {
 enum Shutdown {
     #[default]
     None,
-    /// Like `Finishing`, until the cluster removes the node.
-    Leaving,
     /// The event loop begins the shutdown in its next turn.
     Requested,
     /// Until this time, open connections can still run the commands that do not block.
@@ -115,6 +113,8 @@ pub(crate) struct Lifecycle {
     importer: Option<u64>,
     /// Set on a shard that runs from a copy, until the other shards have confirmed its slots.
     is_unconfirmed_copy: bool,
+    /// Set once the cluster is about to remove this node.
+    is_leaving: bool,
     shutdown: Shutdown,
     /// When the shutdown took its first step.
     stopping_since: Duration,
@@ -173,17 +173,21 @@ impl Lifecycle {
         (self.importer, self.has_started) = (None, false);
     }
 
-    /// Records a SHUTDOWN command or a signal.
-    pub(crate) fn request_shutdown(&mut self) {
-        if matches!(self.shutdown, Shutdown::None | Shutdown::Leaving) {
-            self.shutdown = Shutdown::Requested;
-        }
+    /// Records that the cluster is about to remove this node. Returns whether that is new.
+    pub(crate) const fn begin_leaving(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_leaving, true)
     }
 
-    /// Records that the cluster is about to remove this node.
-    pub(crate) fn begin_leaving(&mut self) {
-        assert!(!self.is_stopping(), "a shutdown has the same effect");
-        self.shutdown = Shutdown::Leaving;
+    /// Returns whether a blocking command may run. Its worker needs time to record the job.
+    pub(crate) fn hands_out_jobs(&self) -> bool {
+        !self.is_leaving && !self.is_stopping()
+    }
+
+    /// Records a SHUTDOWN command or a signal.
+    pub(crate) fn request_shutdown(&mut self) {
+        if self.shutdown == Shutdown::None {
+            self.shutdown = Shutdown::Requested;
+        }
     }
 
     /// Returns whether a shutdown has been requested, and has not taken its first step.
@@ -202,7 +206,7 @@ impl Lifecycle {
     }
 
     /// Returns whether the node refuses new connections and blocking commands, because it is
-    /// shutting down, is being removed or has failed.
+    /// shutting down or has failed.
     pub(crate) fn is_stopping(&self) -> bool {
         self.shutdown != Shutdown::None
     }

@@ -26,11 +26,10 @@ impl EventLoop {
     /// write fails. A node with workers therefore serves its other connections a little longer, and
     /// so does a node that the cluster is about to remove.
     pub(super) fn advance_shutdown(&mut self) {
+        if self.replica.status().is_leaving() && self.front.lifecycle.begin_leaving() {
+            self.disconnect_workers();
+        }
         if !self.front.lifecycle.is_stopping() {
-            if self.front.lifecycle.has_started() && self.replica.status().is_leaving() {
-                self.front.lifecycle.begin_leaving();
-                self.disconnect_workers();
-            }
             return;
         }
         let now = self.front.env.now();
@@ -39,6 +38,7 @@ impl EventLoop {
             let delay = (self.config().request_timeout() / 20).min(FINISHING_MAX);
             self.front.lifecycle.begin_finishing(now, delay * u32::from(has_workers));
             self.disconnect_workers();
+            self.update_listeners();
         }
         if self.front.lifecycle.has_finished(now) {
             let has_peers = self.front.lifecycle.has_started() && !self.replica.is_sole_voter();
@@ -53,7 +53,6 @@ impl EventLoop {
 
     fn disconnect_workers(&mut self) {
         self.replica.close_clients(&self.front, |it| it.block_state.blocking_ticket().is_some());
-        self.update_listeners();
     }
 
     /// Closes the log once no request is waiting for its reply. Without a quorum, this happens when

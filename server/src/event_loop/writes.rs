@@ -27,7 +27,7 @@ pub(super) fn write(
     (spec, request): (CoreSpec, &Request<'_>),
 ) {
     let (argv, once) = (request.argv, request.recorded_id());
-    if front.lifecycle.is_stopping() && spec.handler.may_block(argv) {
+    if !front.lifecycle.hands_out_jobs() && spec.handler.may_block(argv) {
         return client.replies.borrow_mut().mute_and_close();
     }
     if let Handler::WriteUnlessNoOp { no_op, .. } = spec.handler

@@ -42,9 +42,10 @@ fn worker_can_record_its_job_on_a_node_that_is_being_removed() {
     let mut cluster = Cluster::start(&["--request-timeout", "40s"]);
     let (leader, at) = (cluster.leader(), (cluster.leader() + 1) % 3);
     let mut worker = blocked_client(&cluster.nodes[at], "BRPOP q 0", 1);
-    let (mut recorder, mut operator) = (cluster.nodes[at].client(), cluster.nodes[leader].client());
+    let mut operator = cluster.nodes[leader].client();
     query(&mut operator, &format!("RAFT REMOVE {}", at + 1));
     worker.assert_closed();
+    let mut recorder = cluster.nodes[at].client();
     assert_eq!(query(&mut recorder, "HSET unacked tag job"), "1");
     recorder.assert_closed_by(&["BRPOP", "q", "0"]);
     assert_eq!(cluster.nodes[at].exit_code(), Some(3));

@@ -44,6 +44,7 @@ pub(super) fn replace(args: &NodeArgs, old: u64, new: &str) -> Result<String, Cl
     let args = &discovery::avoid_node(args, old);
     add_learner(args, &new, &["REPLACES", &old.to_string()])?;
     let text = wait_until_serving(args, new.id, false)?;
+    let args = &discovery::avoid_node(args, old); // the new node may be the only other one
     wait_until(args, CHANGE_TIMEOUT, |report| is_removed(report, old), StillMember(old))?;
     Ok(format!("{text}node {old} is no longer a member\n"))
 }
