@@ -143,7 +143,11 @@ fn evicted_histories_are_reported_and_a_backlog_from_a_dump_stays() {
     flood(&mut node.client(), 10_000, &format!("RPUSH chat:# {:01000}", 1));
     assert_eq!(query(&mut node.client(), "LLEN chat:99999"), "1");
     assert!(metric(&node, "evicted_collections") > 7000);
-    assert_eq!(metric(&node, "evicted_keys_without_ttl"), metric(&node, "evicted_collections"));
+    wait_for("the counts agree, once the eviction has ended", || {
+        let counts =
+            ["evicted_keys_without_ttl", "evicted_collections"].map(|it| metric(&node, it));
+        (counts[0] == counts[1]).then_some(())
+    });
     let log = wait_for_log(log, "were evicted in the last ten minutes: \"chat:*\". To keep them");
     assert!(log.contains("volatile-lru") && !log.contains("chat:1"), "{log}");
     let warning = node.info("health_problem_0").expect("INFO has the warning");

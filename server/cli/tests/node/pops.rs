@@ -7,7 +7,9 @@ use crate::three_nodes::Cluster;
 /// Larger than the buffers of a socket, so that a worker must read before its reply is complete.
 const LARGE_JOB_BYTES: usize = 24 << 20;
 
+/// Waits until the node serves, because `INFO` has the values of an earlier state during a replay.
 pub(crate) fn wait_for_field(node: &Node, field: &str, value: &str) {
+    drop(node.client());
     wait_for(&format!("{field} is {value}"), || (node.info(field)? == value).then_some(()));
 }
 
