@@ -25,15 +25,22 @@ pub(super) enum Departure {
 /// A log index, and a sequence number of this node.
 type Position = (u64, u64);
 
+/// What a sole voter's log is working on.
+#[derive(Debug, Clone, Copy)]
+struct SoleVoter {
+    /// How far the log and the proposals in flight reach.
+    sent: Position,
+    applied: Position,
+    /// Whether it is syncing a seal, which has no position.
+    is_sealing: bool,
+}
+
 /// What the rule looks at.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct BatchFacts {
     is_empty: bool,
     bytes: usize,
-    /// On a sole voter: how far the log and the proposals in flight reach, and how far they are applied.
-    sole_voter: Option<(Position, Position)>,
-    /// Whether a sole voter is syncing a seal, which has no position.
-    is_sealing: bool,
+    sole_voter: Option<SoleVoter>,
     /// Whether the batch has several writes, or this turn has replies, which more writes can follow.
     is_busy: bool,
     may_poll: bool,
@@ -63,9 +70,9 @@ impl Batch {
         }
         // The batch could only join the next sync anyway. If a part of it left earlier, that part would get
         // the next sync, and the rest would wait for a third. Later entries do not extend the wait.
-        if let Some((sent, applied)) = facts.sole_voter {
+        if let Some(SoleVoter { sent, applied, is_sealing }) = facts.sole_voter {
             let (index, sequence) = *self.awaited.get_or_insert(sent);
-            if facts.is_sealing || applied.0 < index.min(sent.0) || applied.1 < sequence {
+            if is_sealing || applied.0 < index.min(sent.0) || applied.1 < sequence {
                 return Departure::AfterSync;
             }
         }
@@ -95,16 +102,16 @@ impl EventLoop {
     pub(super) fn batch_facts(&self, has_replies: bool) -> BatchFacts {
         let (replica, proposals) = (&self.replica, self.replica.proposals());
         let (sent_sequence, unsent_bytes) = replica.sent_proposals();
-        let sole_voter = replica.is_sole_voter().then(|| {
-            let applied = (self.machine().applied_index(), proposals.applied_sequence());
-            ((replica.status().last_index(), sent_sequence), applied)
-        });
         let is_empty = !proposals.has_waiting() && unsent_bytes.is_none();
+        let sole_voter = replica.is_sole_voter().then(|| SoleVoter {
+            sent: (replica.status().last_index(), sent_sequence),
+            applied: (self.machine().applied_index(), proposals.applied_sequence()),
+            is_sealing: !is_empty && replica.status().await_seal(),
+        });
         BatchFacts {
             is_empty,
             bytes: proposals.waiting_bytes() + unsent_bytes.unwrap_or(0),
             sole_voter,
-            is_sealing: !is_empty && sole_voter.is_some() && replica.status().await_seal(),
             is_busy: proposals.waiting_count() + usize::from(has_replies) > 1,
             // Held replies would otherwise leave without the reply to their connection's write.
             may_poll: self.front.clients.count() > 1 && !self.buffers.is_output_held(),
@@ -116,8 +123,8 @@ impl EventLoop {
 mod tests {
     use super::*;
 
-    fn facts(bytes: usize, sole_voter: Option<(Position, Position)>) -> BatchFacts {
-        BatchFacts { bytes, sole_voter, is_busy: true, may_poll: true, ..BatchFacts::default() }
+    fn facts(bytes: usize, sole_voter: Option<SoleVoter>) -> BatchFacts {
+        BatchFacts { is_empty: false, bytes, sole_voter, is_busy: true, may_poll: true }
     }
 
     #[test]
@@ -147,7 +154,8 @@ mod tests {
     fn sole_voter_waits_only_for_what_was_in_flight_at_the_start() {
         let mut batch = Batch::default();
         let mut departure = |bytes, sent, applied| {
-            let facts = BatchFacts { may_poll: false, ..facts(bytes, Some((sent, applied))) };
+            let log = SoleVoter { sent, applied, is_sealing: false };
+            let facts = BatchFacts { may_poll: false, ..facts(bytes, Some(log)) };
             batch.departure(&facts, || Duration::ZERO)
         };
         assert_eq!(departure(1, (5, 3), (4, 2)), Departure::AfterSync);
