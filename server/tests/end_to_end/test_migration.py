@@ -328,7 +328,7 @@ def export_to_redis(binary, start_redis, tmp_path):
 
 
 def test_export_of_a_running_node_is_rejected(binary, node, tmp_path):
-    assert_failed(run_tool(binary, "export", tmp_path / "dump.rdb", "--dir", node.directory), "is held by another process")
+    assert_failed(run_tool(binary, "export", tmp_path / "dump.rdb", "--dir", node.directory), "Stop it, or add `--to latest`")
 
 
 @pytest.mark.full
